@@ -69,9 +69,7 @@ func (c *WorkloadCertificate) Problems() []Problem {
 	v, why := c.now()
 	now := time.Now()
 	if v == nil {
-		if now.Sub(c.Started) < settling {
-			return nil
-		}
+		p.Due = c.Started.Add(settling)
 		p.Reason, p.Serves, p.Since = "no workload certificate has come, and without one no client can connect", Nobody, c.Started
 		if why != nil {
 			p.Error = why.Error()
@@ -80,14 +78,12 @@ func (c *WorkloadCertificate) Problems() []Problem {
 	}
 	ends := v.to.Format(time.RFC3339)
 	switch begin := v.to.Add(-v.life() / firstWarning); {
-	case now.Before(begin):
-		return nil
 	case now.After(v.to):
 		p.Reason, p.Serves, p.Since = "the workload certificate has ended at "+ends+", and no new one has come; clients refuse it", Nobody, v.to
 	case now.After(v.leaving()):
 		p.Reason, p.Serves, p.Since = "the workload certificate is not renewed and ends at "+ends+"; the pod is not ready any more", Nobody, v.leaving()
 	default:
-		p.Reason, p.Since = "the workload certificate is not renewed; clients will refuse it when it ends at "+ends, begin
+		p.Reason, p.Since, p.Due = "the workload certificate is not renewed; clients will refuse it when it ends at "+ends, begin, begin
 	}
 	return []Problem{p}
 }
@@ -97,6 +93,8 @@ const refusedFor = 5 * time.Minute
 
 // Handshakes notes TLS connections that failed over certificates: after a change of the mesh's CA, some have the old one. A port scanner is none of these.
 type Handshakes struct {
+	Bell Bell
+
 	mu     sync.Mutex
 	theirs refused // certificates of clients
 	ours   refused // by clients
@@ -130,6 +128,7 @@ func (h *Handshakes) Failed(remote net.Addr, err error) {
 	}
 	r.last, r.err, r.times = now, err, r.times+1
 	r.from, _, _ = net.SplitHostPort(remote.String())
+	h.Bell.Ring()
 }
 
 // Problems implements [Source].

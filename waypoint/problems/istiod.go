@@ -15,7 +15,7 @@ func OfIstiod(client *xdsclient.Client, started time.Time, serving func() bool) 
 	return func() []Problem {
 		st := client.Status()
 		since := cmp.Or(st.Since, started)
-		if st.Connected || time.Since(since) < settling {
+		if st.Connected {
 			return nil
 		}
 		serves := Nobody
@@ -23,7 +23,7 @@ func OfIstiod(client *xdsclient.Client, started time.Time, serving func() bool) 
 			serves = LastGood
 		}
 		return []Problem{{
-			Kind: Istiod, Reason: "istiod does not answer: changes of policies, routes and endpoints do not arrive", Error: st.LastError, Serves: serves, Since: since,
+			Kind: Istiod, Reason: "istiod does not answer: changes of policies, routes and endpoints do not arrive", Error: st.LastError, Serves: serves, Since: since, Due: since.Add(settling),
 			LookAt: "does istiod run, and does its log name this pod? Can the pod reach Service istiod, port 15012?",
 		}}
 	}

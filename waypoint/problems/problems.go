@@ -68,14 +68,17 @@ type Problem struct {
 	Serves  Serves `json:"serves"`
 	// Since is when it began. A source that does not know leaves it to the list.
 	Since time.Time `json:"since"`
+	// Due is when it will count as a problem, unless something changes before. Until then nobody is told. Zero: it does now.
+	Due time.Time `json:"-"`
 }
 
-// Source says what is wrong at the moment.
+// Source says what is wrong at the moment, and what time alone will make so. Whatever else begins a problem has to ring the list's [Bell].
 type Source func() []Problem
 
 // List has the problems of all its sources. All methods may be called from any goroutine.
 type List struct {
 	log     *slog.Logger
+	bell    Bell
 	sources []Source
 
 	mu    sync.Mutex
@@ -90,13 +93,27 @@ type problem struct {
 }
 
 // New returns a list. Sources are called from any goroutine.
-func New(log *slog.Logger, sources ...Source) *List { return &List{log: log, sources: sources} }
+func New(log *slog.Logger, bell Bell, sources ...Source) *List {
+	return &List{log: log, bell: bell, sources: sources}
+}
 
 // Now returns what is wrong, the oldest first.
 func (l *List) Now() []Problem {
-	all := []Problem{}
+	all, _ := l.ask()
+	return all
+}
+
+// ask asks the sources. due is when the next problem that is not one yet will be; zero: there is none.
+func (l *List) ask() (all []Problem, due time.Time) {
+	all = []Problem{}
 	for _, source := range l.sources {
-		all = append(all, source()...)
+		for _, p := range source() {
+			if !p.Due.After(time.Now()) {
+				all = append(all, p)
+			} else if due.IsZero() || p.Due.Before(due) {
+				due = p.Due
+			}
+		}
 	}
 	now := time.Now()
 	l.mu.Lock()
@@ -118,12 +135,13 @@ func (l *List) Now() []Problem {
 	}
 	l.since = since
 	slices.SortStableFunc(all, func(a, b Problem) int { return cmp.Or(a.Since.Compare(b.Since), cmp.Compare(a.Affects, b.Affects)) })
-	return all
+	return all, due
 }
 
 // Tell writes what has begun, and what is over, into the log: one line for each reason, however many parts it concerns.
-func (l *List) Tell() {
-	all := l.Now()
+func (l *List) Tell() { l.tell(l.Now()) }
+
+func (l *List) tell(all []Problem) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	parts, last := map[problem]int{}, map[Kind]bool{}
@@ -172,21 +190,4 @@ func (p *Problem) write(log *slog.Logger, parts int) {
 		attrs = append(attrs, slog.Int("parts", parts))
 	}
 	log.LogAttrs(context.Background(), level, messages[p.Kind], append(attrs, slog.String("serves", string(p.Serves)))...)
-}
-
-// every is how often somebody looks whether anything has begun.
-const every = time.Second
-
-// Run tells of problems until ctx ends.
-func (l *List) Run(ctx context.Context) error {
-	tick := time.NewTicker(every)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			l.Tell()
-		case <-ctx.Done():
-			return nil
-		}
-	}
 }

@@ -15,7 +15,7 @@ func TestList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		var now []Problem
-		l := New(slog.New(slog.NewTextHandler(&log, nil)), func() []Problem { return now })
+		l := New(slog.New(slog.NewTextHandler(&log, nil)), nil, func() []Problem { return now })
 		said := func(want int, words ...string) {
 			t.Helper()
 			l.Tell()

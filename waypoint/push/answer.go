@@ -117,7 +117,7 @@ func (u *Updater) serving() *config.Report {
 func (u *Updater) behind() []config.Behind {
 	out := append(u.empty.behind(), u.serving().Behind...)
 	for _, url := range u.XDS.Types() {
-		if u.XDS.Stats(url).Rejected == 0 { // somebody asks each second, and there may be very many resources
+		if u.XDS.Stats(url).Rejected == 0 { // somebody asks after each push, and there may be very many resources
 			continue
 		}
 		for _, e := range u.XDS.Failures(url) {

@@ -26,6 +26,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/memory"
+	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
@@ -42,6 +43,7 @@ type Options struct {
 	// TakeForce puts a Program in force, of which the named clusters may differ from those before. The error says which port could not be opened.
 	TakeForce func(p *program.Program, clusters iter.Seq[string]) error
 	GC        *memory.GC
+	Bell      problems.Bell // rung when [Updater.Problems] may have more to say
 	Log       *slog.Logger
 }
 
@@ -186,6 +188,7 @@ func (u *Updater) Run(ctx context.Context) error {
 	var coldSince time.Time // zero: no Program waits
 	late := givenUp{clusters: map[string]bool{}, awaits: map[program.Await]bool{}}
 	for {
+		u.Bell.Ring() // of what the last round has done
 		select {
 		case <-ctx.Done():
 			return nil

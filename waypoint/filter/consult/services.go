@@ -10,6 +10,8 @@ import (
 
 // Services knows which of the services that filters ask give no answer. The zero value is ready; nil knows nothing. All methods may be called from any goroutine.
 type Services struct {
+	Bell problems.Bell
+
 	failing atomic.Int64 // how many of down
 	mu      sync.Mutex
 	down    map[service]outage
@@ -48,6 +50,7 @@ func (all *Services) Note(what, cluster string, denied bool, err error) {
 		all.down = map[service]outage{}
 	}
 	all.down[key] = o
+	all.Bell.Ring()
 }
 
 // Problems are those that give no answer now.

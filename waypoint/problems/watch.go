@@ -1,0 +1,63 @@
+package problems
+
+import (
+	"context"
+	"time"
+)
+
+// Bell wakes the watch over problems. While all is well the watch sleeps, so that a waypoint with nothing to do does nothing.
+type Bell chan struct{}
+
+// NewBell returns one for [New], and for the sources.
+func NewBell() Bell { return make(Bell, 1) }
+
+// Ring says that a problem may have begun. It never waits, and may be called from any goroutine. Of a nil Bell it does nothing.
+func (b Bell) Ring() {
+	select {
+	case b <- struct{}{}:
+	default: // it has been rung
+	}
+}
+
+const (
+	// every is how often the watch looks while something is wrong, and at most.
+	every = time.Second
+	// afterRing keeps the watch out of the way of a push that is taking force: both want the configuration's lock.
+	afterRing = 200 * time.Millisecond
+)
+
+// Run tells of problems until ctx ends, each within a second of its beginning or end.
+func (l *List) Run(ctx context.Context) error {
+	var last time.Time
+	for {
+		select {
+		case <-time.After(max(afterRing, time.Until(last.Add(every)))):
+		case <-ctx.Done():
+			return nil
+		}
+		select {
+		case <-l.bell: // this look is for it, too
+		default:
+		}
+		last = time.Now()
+		all, due := l.ask()
+		l.tell(all)
+		if len(all) == 0 {
+			l.sleep(ctx, due)
+		}
+	}
+}
+
+// sleep returns when the bell rings, a problem is due, or ctx ends.
+func (l *List) sleep(ctx context.Context, due time.Time) {
+	var alarm <-chan time.Time
+	if !due.IsZero() {
+		// Certificates end by the wall clock, which may be set while a timer runs.
+		alarm = time.After(min(time.Until(due), time.Minute))
+	}
+	select {
+	case <-l.bell:
+	case <-alarm:
+	case <-ctx.Done():
+	}
+}
