@@ -10,6 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 )
 
 // module is the code that faults are planted in.
@@ -17,6 +18,7 @@ type module struct {
 	dir       string
 	packages  map[string]*listed // by the folder below dir
 	importers map[string][]string
+	patience  map[string]time.Duration // for the short tests of a package, by its import path
 }
 
 // listed is what go list says of a package.
@@ -37,7 +39,7 @@ func newModule(ctx context.Context, dir string) (*module, error) {
 	if err != nil {
 		return nil, fmt.Errorf("go list: %w", err)
 	}
-	m := &module{dir: dir, packages: map[string]*listed{}, importers: map[string][]string{}}
+	m := &module{dir: dir, packages: map[string]*listed{}, importers: map[string][]string{}, patience: map[string]time.Duration{}}
 	for d := json.NewDecoder(strings.NewReader(string(out))); d.More(); {
 		p := &listed{}
 		if err := d.Decode(p); err != nil {
@@ -85,6 +87,23 @@ func (m *module) faults(packages []string) ([]fault, error) {
 	return all, nil
 }
 
+// baseline runs the short tests of some packages without a fault. Tests that fail by themselves would notice everything. Their time says when a test hangs.
+func (m *module) baseline(ctx context.Context, packages []string) error {
+	for _, name := range packages {
+		path := m.packages[name].ImportPath
+		began := time.Now()
+		r, err := m.test(ctx, "-count=1", "-short", path)
+		if err != nil {
+			return err
+		}
+		if r != survives {
+			return fmt.Errorf("the tests of %s fail without a fault", name)
+		}
+		m.patience[path] = 3*time.Since(began) + 20*time.Second
+	}
+	return nil
+}
+
 // result is what became of a fault.
 type result int
 
@@ -115,17 +134,18 @@ func (m *module) plant(ctx context.Context, f fault, alone bool) (result, error)
 		return 0, err
 	}
 	// With few random cases first: most faults need no more.
-	r, err := m.test(ctx, overlay, "-short", f.pkg)
+	r, err := m.test(ctx, "-overlay", overlay, "-timeout", m.patience[f.pkg].String(), "-short", f.pkg)
 	if alone || err != nil || r != survives {
 		return r, err
 	}
-	return m.test(ctx, overlay, append([]string{"-short=false", f.pkg}, m.importers[f.pkg]...)...)
+	return m.test(ctx, append([]string{"-overlay", overlay, f.pkg}, m.importers[f.pkg]...)...)
 }
 
-// test runs go test with the overlay. A test that hangs, or takes all memory, has noticed.
-func (m *module) test(ctx context.Context, overlay string, args ...string) (result, error) {
-	test := exec.CommandContext(ctx, "go", append([]string{"test", "-overlay", overlay, "-failfast", "-vet=off", "-timeout", "5m"}, args...)...)
+// test runs go test. A test that hangs, or takes all memory, has noticed.
+func (m *module) test(ctx context.Context, args ...string) (result, error) {
+	test := exec.CommandContext(ctx, "go", append([]string{"test", "-failfast", "-vet=off", "-timeout", "5m", "-parallel", "8"}, args...)...)
 	test.Dir = m.dir
+	test.Cancel = func() error { return test.Process.Signal(os.Interrupt) } // killed, go test would leave its tests running
 	out, err := test.CombinedOutput()
 	var failed *exec.ExitError
 	switch {
