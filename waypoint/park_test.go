@@ -1,6 +1,7 @@
 package waypoint_test
 
 import (
+	"bufio"
 	"fmt"
 	"io"
 	"net"
@@ -11,6 +12,10 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
 // Tunnels whose clients have nothing to say give their goroutines back, and serve the next request all the same.
@@ -41,6 +46,50 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 		}
 		if round == 1 {
 			allParked(t)
+		}
+	}
+}
+
+// The codec of a parked tunnel is let go. What the connection is allowed, what it has used of that, and half a head are there when it goes on.
+func TestParkedTunnelsForgetNothing(t *testing.T) {
+	m := sampleMesh(t, withoutPolicy)
+	m.helloPods()
+	m.editMain(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{MaxRequestsPerConnection: wrapperspb.UInt32(2), MaxHeadersCount: wrapperspb.UInt32(5)}
+	}))
+	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	c := m.client("sleep")
+	const begun = "GET /hello HTTP/1.1\r\nHost: a\r\n"
+	cases := []struct {
+		before, after string
+		status        int
+		conn          net.Conn
+		in            *bufio.Reader
+	}{
+		{after: begun + "\r\n", status: 200},
+		{before: begun, after: "\r\n", status: 200},
+		{after: begun + strings.Repeat("a: b\r\n", 6) + "\r\n", status: 431},
+	}
+	ask := func(i int, text string) (status int, last bool) {
+		fmt.Fprint(cases[i].conn, text)
+		resp, err := http.ReadResponse(cases[i].in, nil)
+		must(t, err)
+		must(t, resp.Body.Close())
+		return resp.StatusCode, resp.Close
+	}
+	for i := range cases {
+		conn, err := c.tunnel(httpVIP)
+		must(t, err)
+		cases[i].conn, cases[i].in = conn, bufio.NewReader(conn)
+		if status, last := ask(i, begun+"\r\n"); status != 200 || last {
+			t.Fatalf("the first request: %d, last %t", status, last)
+		}
+		fmt.Fprint(conn, cases[i].before)
+	}
+	allParked(t)
+	for i, c := range cases {
+		if status, last := ask(i, c.after); status != c.status || !last {
+			t.Errorf("%q, then %q: %d, last %t; want %d, and the last", c.before, c.after, status, last, c.status)
 		}
 	}
 }

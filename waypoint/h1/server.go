@@ -42,6 +42,9 @@ func (c *ServerConn) Reset(conn message.Conn, o Options) {
 	c.s.init(conn, &o, defaultMaxRequestHead)
 }
 
+// Options are those that Reset was given, without the prefix. Between two requests, a ServerConn with the same can take the connection over.
+func (c *ServerConn) Options() Options { return c.s.opts }
+
 // CloseAfter makes the next response head say "Connection: close", and Finish close the connection after it: drain. A
 // connection that is idle stays open for one more request, since a close could cross it on the way.
 func (c *ServerConn) CloseAfter() { c.closeAfter.Store(true) }

@@ -21,26 +21,40 @@ type park struct {
 	parks, returns uint32
 }
 
+// Sleeper is who waits in AwaitOrPark.
+type Sleeper interface {
+	// Park is called when the goroutine is about to be given back, on that goroutine. It lets go of what an idle tunnel does not need, and returns what goes on later.
+	Park() (resume func())
+}
+
 // AwaitOrPark waits like Await until Read would not block, and returns false; or it returns true: then the caller must leave the
-// stream's handler without touching the stream again, and resume will be called in a goroutine of its own when there is
+// stream's handler without touching the stream again, and the sleeper's resume will be called in a goroutine of its own when there is
 // something to read (or the end, or an error). resume then stands for the handler: what holds for it holds for resume.
-func (t tunnel) AwaitOrPark(resume func()) (parked bool) {
+func (t tunnel) AwaitOrPark(who Sleeper) (parked bool) {
 	r := &t.recv
-	r.mu.Lock()
-	defer r.mu.Unlock()
 	p := &r.park
+	silent := func() bool { return r.data.n == 0 && !r.end && r.err == nil && !r.closed }
+	r.mu.Lock()
 	p.waiting, p.marked, p.interrupt = true, false, false
-	for r.data.n == 0 && !r.end && r.err == nil && !r.closed {
-		if p.interrupt {
-			p.waiting, p.resume = false, resume
-			p.parks++
-			r.parked.Store(true)
-			return true
-		}
+	for silent() && !p.interrupt {
 		r.ready.Wait()
 	}
-	p.waiting = false
-	return false
+	p.waiting, parked = false, silent()
+	r.mu.Unlock()
+	if !parked {
+		return false
+	}
+	resume := who.Park()
+	r.mu.Lock()
+	p.resume = resume
+	p.parks++
+	r.parked.Store(true)
+	spoken := !silent()
+	r.mu.Unlock()
+	if spoken { // meanwhile, and nobody was there to be woken
+		t.unpark()
+	}
+	return true
 }
 
 // CloseIdle makes a wait in AwaitOrPark end as if the peer had closed, when it has lasted for so long; 0: never. ParkIdle looks after that, so

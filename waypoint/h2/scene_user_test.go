@@ -26,7 +26,7 @@ func (sc *scene) call(words []string) {
 	u := sc.user(uint32(id))
 	switch verb := words[1]; {
 	case u == nil, verb == "open":
-	case verb == "return", verb == "panic", verb == "park":
+	case verb == "return", verb == "panic", verb == "park", verb == "park-slowly", verb == "go-on":
 		u.orders <- verb
 	default:
 		var returned atomic.Bool
@@ -97,6 +97,7 @@ func (sc *scene) onConn(verb, arg string) (result any) {
 
 // user has a stream of our side. A call that succeeds at once, and has nothing to tell, leaves no line.
 type user struct {
+	slow          bool // in Park, until it is told to go on
 	sc            *scene
 	id            uint32
 	s             *Stream
@@ -158,15 +159,22 @@ func (u *user) obey() {
 		case "panic":
 			panic("as asked")
 		}
-		resume := func() {
-			u.sc.note(u.id, "= %d is resumed", u.id)
-			u.obey()
-		}
-		if (tunnel{u.s}).AwaitOrPark(resume) {
+		u.slow = order == "park-slowly"
+		if (tunnel{u.s}).AwaitOrPark(u) {
 			u.sc.note(u.id, "= %d is parked", u.id)
 			return
 		}
 		u.sc.note(u.id, "= %d is awake", u.id)
+	}
+}
+
+func (u *user) Park() func() {
+	if u.slow {
+		<-u.orders
+	}
+	return func() {
+		u.sc.note(u.id, "= %d is resumed", u.id)
+		u.obey()
 	}
 }
 

@@ -65,7 +65,7 @@ func onPort(t *testing.T, set func(*port), f func(*port)) {
 			Limit: &Limit{Max: 100}, Newcomers: &Newcomers{Max: 100},
 			Handler: func(s *h2.Stream, _ *Conn) {
 				_ = s.WriteHead(&message.Head{Status: 200}, false)
-				s.Tunnel().(interface{ AwaitOrPark(func()) bool }).AwaitOrPark(func() {})
+				s.Tunnel().(interface{ AwaitOrPark(h2.Sleeper) bool }).AwaitOrPark(sleeper{})
 			},
 		}
 		set(p)
@@ -343,3 +343,8 @@ func TestTimesOfADrain(t *testing.T) {
 		}
 	})
 }
+
+// sleeper has nothing to do when its tunnel is resumed.
+type sleeper struct{}
+
+func (sleeper) Park() func() { return func() {} }

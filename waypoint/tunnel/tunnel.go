@@ -299,23 +299,23 @@ func (s *Server) serveHTTP(t message.Conn, c *inner, chain *program.Chain, prefi
 		t.Reset(message.ConnectError)
 		return
 	}
-	c.info.Begun = true
+	c.info.Begun, c.conn.Conn = true, t
 	if chain.HTTP.Codec == program.Auto && c.protocol == program.NotSniffed && len(prefix) == 0 {
 		s.speakers.watch(s, c, chain)
-		if s.park(t, c, chain) {
+		if c.awaitOrPark() {
 			return
 		}
 	}
-	s.serveCodec(t, c, chain, prefix)
+	s.serveCodec(c, chain.HTTP.Codec, prefix)
 }
 
 // serveCodec finds out which version of HTTP the client speaks, and serves its requests.
-func (s *Server) serveCodec(t message.Conn, c *inner, chain *program.Chain, prefix []byte) {
-	isH2 := c.protocol == program.H2C
+func (s *Server) serveCodec(c *inner, codec program.Codec, prefix []byte) {
+	t, isH2 := c.conn.Conn, c.protocol == program.H2C
 	switch {
-	case chain.HTTP.Codec == program.HTTP2Only:
+	case codec == program.HTTP2Only:
 		isH2 = true
-	case chain.HTTP.Codec == program.HTTP1Only:
+	case codec == program.HTTP1Only:
 		isH2 = false
 	case c.protocol == program.NotSniffed:
 		// codec_type AUTO on a port that is not sniffed: the HTTP codec itself looks for the preface.
