@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"go/ast"
-	"go/parser"
 	"go/token"
 	"slices"
 	"strconv"
@@ -12,19 +11,22 @@ import (
 
 // fault is one change of a file's text.
 type fault struct {
-	pkg, file string // as go list has them
-	line      int
-	what      string
-	from, to  int // in the text
-	with      string
-	shown     string // the line
+	in       *file
+	node     ast.Node // that is changed
+	line     int
+	what     string
+	from, to int // in the text
+	with     string
+	shown    string // the line
 }
 
-func (f fault) String() string { return fmt.Sprintf("%s:%d: %s: %s", f.file, f.line, f.what, f.shown) }
+func (f fault) String() string {
+	return fmt.Sprintf("%s:%d: %s: %s", f.in.name, f.line, f.what, f.shown)
+}
 
-// in returns the text with the fault.
-func (f fault) in(text []byte) []byte {
-	return slices.Concat(text[:f.from], []byte(f.with), text[f.to:])
+// text returns the file with the fault.
+func (f fault) text() []byte {
+	return slices.Concat(f.in.text[:f.from], []byte(f.with), f.in.text[f.to:])
 }
 
 // operators are those that are easily taken for another.
@@ -33,27 +35,25 @@ var operators = map[token.Token]string{
 }
 
 // faultsOf lists what may be planted in the functions of a file. Not all of it compiles.
-func faultsOf(text []byte) ([]fault, error) {
-	files := token.NewFileSet()
-	file, err := parser.ParseFile(files, "", text, parser.SkipObjectResolution)
-	if err != nil {
-		return nil, err
-	}
+func faultsOf(file *file) []fault {
 	var all []fault
-	at := func(p token.Pos) int { return files.Position(p).Offset }
+	var node ast.Node
+	text, at := file.text, file.lines.Offset
 	add := func(what string, from, to token.Pos, with string) {
-		line := files.Position(from).Line
-		shown, _, _ := strings.Cut(string(text[at(files.File(from).LineStart(line)):]), "\n")
-		all = append(all, fault{line: line, what: what, from: at(from), to: at(to), with: with, shown: strings.TrimSpace(shown)})
+		line := file.lines.Line(from)
+		shown, _, _ := strings.Cut(string(text[at(file.lines.LineStart(line)):]), "\n")
+		all = append(all, fault{in: file, node: node, line: line, what: what, from: at(from), to: at(to), with: with, shown: strings.TrimSpace(shown)})
 	}
 	remove := func(what string, n ast.Node) { add(what, n.Pos(), n.End(), "") }
 	visit := func(n ast.Node) bool {
+		node = n
 		switch n := n.(type) {
 		case *ast.IfStmt:
 			add("turned round", n.Cond.Pos(), n.Cond.End(), "!("+string(text[at(n.Cond.Pos()):at(n.Cond.End())])+")")
 			if len(n.Body.List) > 0 {
 				switch last := n.Body.List[len(n.Body.List)-1].(type) {
 				case *ast.ReturnStmt, *ast.BranchStmt:
+					node = last
 					remove("goes on", last)
 				}
 			}
@@ -82,12 +82,12 @@ func faultsOf(text []byte) ([]fault, error) {
 		}
 		return true
 	}
-	for _, d := range file.Decls {
+	for _, d := range file.tree.Decls {
 		if f, ok := d.(*ast.FuncDecl); ok && f.Body != nil {
 			ast.Inspect(f.Body, visit)
 		}
 	}
-	return all, nil
+	return all
 }
 
 // tellsPeople tells a call that writes a log line: what it says is for people to judge.

@@ -1,31 +1,82 @@
 package main
 
 import (
+	"fmt"
+	"go/importer"
+	"go/token"
 	"os"
+	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 )
 
-// testdata/faults.txt has a file, and below it each fault that may be planted there: what it is, and what becomes of the line.
+// example makes a package of one file.
+func example(t *testing.T, text string) *source {
+	t.Helper()
+	dir, fileSet := t.TempDir(), token.NewFileSet()
+	write(t, dir, map[string][]byte{"p.go": []byte(text)})
+	s, err := readSource(&listed{ImportPath: "p", Dir: dir, GoFiles: []string{"p.go"}}, "p", fileSet, importer.ForCompiler(fileSet, "source", nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+func write(t *testing.T, dir string, files map[string][]byte) {
+	t.Helper()
+	files["go.mod"] = []byte("module p\n\ngo 1.26\n")
+	for name, text := range files {
+		if err := os.WriteFile(filepath.Join(dir, filepath.Base(name)), text, 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// testdata/faults.txt has a program, and below it each fault that may be planted there: what it is, what becomes of the line, and what the program then prints.
+// That is what it prints with the fault behind a switch.
 func TestFaults(t *testing.T) {
 	text, err := os.ReadFile("testdata/faults.txt")
 	if err != nil {
 		t.Fatal(err)
 	}
-	source, want, ok := strings.Cut(string(text), "\n---\n")
-	if !ok {
-		t.Fatal("no faults")
+	program, want, _ := strings.Cut(string(text), "\n---\n")
+	s := example(t, program)
+	all := faultsOf(s.files[0])
+	var faults []fault
+	for _, f := range all {
+		if f.compiles() {
+			faults = append(faults, f)
+		}
 	}
-	faults, err := faultsOf([]byte(source))
+	files, numbers, err := s.withSwitches(faults)
 	if err != nil {
 		t.Fatal(err)
 	}
-	var got strings.Builder
-	for _, f := range faults {
-		line := strings.Split(string(f.in([]byte(source))), "\n")[f.line-1]
-		got.WriteString(f.what + ": " + strings.TrimSpace(line) + "\n")
+	dir := t.TempDir()
+	write(t, dir, files)
+	build := exec.Command("go", "build", "-o", "p")
+	build.Dir = dir
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
 	}
-	if got.String() != want {
-		t.Errorf("got\n%s", got.String())
+	prints := func(n int) string {
+		run := exec.Command(filepath.Join(dir, "p"))
+		run.Env = []string{fmt.Sprint("MUTANT=", n)}
+		out, _ := run.CombinedOutput() // a fault may end it
+		return strings.Join(strings.Fields(string(out)), " ")
+	}
+	got := "none: " + prints(0) + "\n"
+	for _, f := range all {
+		outcome := "has no switch"
+		if !f.compiles() {
+			outcome = "does not compile"
+		} else if n := numbers[f]; n > 0 {
+			outcome = prints(n)
+		}
+		got += fmt.Sprintf("%s: %s => %s\n", f.what, strings.TrimSpace(strings.Split(string(f.text()), "\n")[f.line-1]), outcome)
+	}
+	if got != want {
+		t.Errorf("got\n%s", got)
 	}
 }
