@@ -64,6 +64,10 @@ const (
 	WrongProtocol // it is in another protocol than the port's name says
 	EndpointError // the application itself answered with an error
 
+	// At any time.
+
+	FilterFailed // a plugin, an external processor or another filter could not do its work
+
 	numCauses
 )
 
@@ -82,6 +86,7 @@ var causeNames = [NumCauses]string{
 	EndpointDenied: "endpoint_denied", TLSName: "tls_name", TLSCertificate: "tls_certificate", TLSHandshake: "tls_handshake",
 	RouteTimeout: "route_timeout", TryTimeout: "try_timeout", IdleTimeout: "idle_timeout", DurationLimit: "duration_limit",
 	NoAnswer: "no_answer", EndpointReset: "endpoint_reset", CutOff: "cut_off", BadAnswer: "bad_answer", WrongProtocol: "wrong_protocol", EndpointError: "endpoint_error",
+	FilterFailed: "filter_failed",
 }
 
 // causeTitles are the headings of docs/troubleshooting.md.
@@ -128,7 +133,42 @@ var causeTitles = [NumCauses]string{
 	BadAnswer:            "the endpoint's answer is no HTTP",
 	WrongProtocol:        "the port's name says another protocol than the application speaks",
 	EndpointError:        "the application answered with an error itself",
+	FilterFailed:         "a filter has failed",
 }
+
+// stage is where on its way a request has failed.
+type stage uint8
+
+const (
+	atClient stage = iota
+	atFilter
+	atRule
+	atService
+	atConnection
+	atAnswer
+	somewhere
+)
+
+func (c Cause) stage() stage {
+	switch c {
+	case BadRequest, SlowClient, ServerFirst, UpgradeRefused, Overload:
+		return atClient
+	case TokenRefused, TokenKeysMissing, AuthorizationService, AuthorizationLimit, RateLimited, RateLimitService, FaultInjected, FilterFailed:
+		return atFilter
+	case NoService, RefusedConfig, NoRoute, NoMatch, ConfiguredAnswer:
+		return atRule
+	case NoDestination, NoEndpoints, EmptySubset, EndpointsEjected, Dropped, CircuitBreaker:
+		return atService
+	case NameNotFound, PortClosed, EndpointDown, EndpointUnreachable, EndpointDenied, TLSName, TLSCertificate, TLSHandshake:
+		return atConnection
+	case RouteTimeout, TryTimeout, IdleTimeout, DurationLimit, NoAnswer, EndpointReset, CutOff, BadAnswer, WrongProtocol, EndpointError:
+		return atAnswer
+	}
+	return somewhere
+}
+
+// OfAskedService tells whether the cause lies with the client or with a filter. Both belong to the service that the client asked for, wherever a route leads.
+func (c Cause) OfAskedService() bool { return c.stage() == atClient || c.stage() == atFilter }
 
 // Title says in a few words what the cause is, whatever it befalls.
 func (c Cause) Title() string {

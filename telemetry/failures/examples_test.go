@@ -22,6 +22,7 @@ func examples() map[Cause]*Failure {
 		Dropped:            {},
 		EndpointDenied:     {},
 		DurationLimit:      {Limit: time.Hour, Setting: "connectionPool.tcp.maxConnectionDuration"},
+		FilterFailed:       {Said: "the Wasm plugin shop.auth has failed: unreachable"},
 		CutOff:             {},
 		BadAnswer:          {Said: "response: no version"},
 	}

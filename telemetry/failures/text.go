@@ -20,21 +20,21 @@ func (f *Failure) LookAt() string {
 
 // text is what the log, spans and pages say. docs/troubleshooting.md explains it, and tests compare the two.
 func (f *Failure) text() (reason, lookAt string) {
-	switch c := f.Cause; {
-	case c == Unknown:
-		return "the waypoint answered itself: " + f.said("it does not say why"), "the response code details in the access log"
-	case c <= Overload:
+	switch f.Cause.stage() {
+	case atClient:
 		return f.ofClient()
-	case c <= FaultInjected:
+	case atFilter:
 		return f.ofFilter()
-	case c <= ConfiguredAnswer:
+	case atRule:
 		return f.ofRule()
-	case c <= CircuitBreaker:
+	case atService:
 		return f.ofService()
-	case c <= TLSHandshake:
+	case atConnection:
 		return f.ofConnection()
+	case atAnswer:
+		return f.ofAnswer()
 	}
-	return f.ofAnswer()
+	return "the waypoint answered itself: " + f.said("it does not say why"), "the response code details in the access log"
 }
 
 func (f *Failure) ofClient() (reason, lookAt string) {
@@ -73,6 +73,8 @@ func (f *Failure) ofFilter() (reason, lookAt string) {
 			"who asks so often (source); the EnvoyFilter that sets the limit"
 	case RateLimitService:
 		return "the rate limit service gave no answer", "the service that the EnvoyFilter with the rate limit names: does it run?"
+	case FilterFailed:
+		return f.said("a filter has failed"), "the WasmPlugin, TrafficExtension or EnvoyFilter that attaches it to " + f.Service.name() + "; the waypoint's log"
 	}
 	return f.or("a rule", f.rule()) + " makes requests fail on purpose", "fault in " + f.or("the VirtualService", f.rule())
 }

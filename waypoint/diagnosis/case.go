@@ -118,8 +118,7 @@ func (c *Case) service(f *failures.Failure) {
 // destination names the service: the one that the request was sent to, or that refused it.
 func (c *Case) destination(f *failures.Failure) {
 	name, asked := parseCluster(c.Record.UpstreamCluster), parseCluster(c.Record.FilterChain)
-	// What refuses a request before it is sent on belongs to the service that the client asked for, wherever a route would have led.
-	ofAsked := c.Cause != failures.Unknown && c.Cause <= failures.FaultInjected && asked.host != ""
+	ofAsked := c.Cause.OfAskedService() && asked.host != ""
 	if name.host == "" || ofAsked {
 		name = asked
 	}

@@ -25,6 +25,7 @@ type taken struct {
 	came   func()        // is told of bytes that have come
 	budget *h2.Budget
 	over   atomic.Bool
+	broke  atomic.Bool // from has failed by itself
 
 	mu sync.Mutex // held during a Read
 	passage
@@ -79,6 +80,7 @@ func (t *taken) Read(p []byte) (int, error) {
 			trailers = t.last(t.from.Trailer())
 		} else if err != nil {
 			t.failed = err
+			t.broke.Store(!t.over.Load())
 			continue
 		}
 		out, failed := t.pass(0, p[:n], trailers)
@@ -163,6 +165,15 @@ func (d *detour) came() bool {
 
 // comes tells whether a body comes from a filter.
 func (p *passage) comes() bool { return p.detour != nil && p.detour.given != nil }
+
+// endedHere tells whether a body has ended early because of a filter, or for want of memory, and not because of the peer. p may be nil.
+func (p *passage) endedHere(err error) bool {
+	if p == nil {
+		return false
+	}
+	d := p.detour
+	return p.cut || errors.Is(err, errNoRoom) || d != nil && len(d.taken) > 0 && !d.taken[0].broke.Load()
+}
 
 // peer is a peer's stream as the source of a body.
 type peer struct {

@@ -1,6 +1,8 @@
 package exchange
 
 import (
+	"cmp"
+	"errors"
 	"net/http"
 	"slices"
 	"strings"
@@ -155,7 +157,7 @@ var rows = [endings]struct {
 	upgradeRefused: {403, "", "upgrade_failed", "", failures.UpgradeRefused, "", 0, 0},
 	strictHeader:   {400, "IH", "request_headers_failed_strict_check", "", failures.BadRequest, "", 0, 0},
 	overloaded:     {503, "OM", "overload", "overload", failures.Overload, "", 0, 0},
-	brokenFilter:   {500, "", "filter_error", "", failures.Unknown, "", 0, 0},
+	brokenFilter:   {500, "", "filter_error", "", failures.FilterFailed, "", 0, 0},
 
 	clientReset: {0, "DR", "http2.remote_reset", "", failures.NoAnswer, "", 0, 0},
 	clientLeft:  {0, "DC", "downstream_remote_disconnect", "", failures.NoAnswer, "", 0, 0},
@@ -394,11 +396,16 @@ func (e *exchange) cutOff(err error) {
 		e.ended = e.sentAllAnnounced()
 		return
 	}
-	why := e.cut(err).ending
-	if why == withdrawn {
+	switch why := e.cut(err).ending; {
+	case why == withdrawn:
 		r := e.whyWithdrawn()
 		e.note(r.Flag, r.Details)
-	} else {
+	case !why.is(timeout) && why != given && e.answer.endedHere(err):
+		r := notPassed(err)
+		e.note(r.Flag, r.Details)
+		t := e.more()
+		t.cause, t.said = r.Cause, r.Why
+	default:
 		t := e.more()
 		t.cause = failures.CutOff
 		if why.is(timeout) {
@@ -411,6 +418,18 @@ func (e *exchange) cutOff(err error) {
 	}
 	e.lease.Stream.Reset(message.Cancel)
 	e.down.Reset(message.InternalError)
+}
+
+// notPassed says why the body of an answer has not come through the filters.
+func notPassed(err error) filter.Reply {
+	r, said := errors.AsType[*filter.Reply](err)
+	switch {
+	case errors.Is(err, errNoRoom):
+		return overloaded.reply()
+	case !said:
+		return brokenFilter.because("a filter cannot take the answer's body: " + err.Error())
+	}
+	return filter.Reply{Flag: r.Flag, Details: cmp.Or(r.Details, rows[brokenFilter].details), Cause: cmp.Or(r.Cause, failures.FilterFailed), Why: r.Why}
 }
 
 // left notes that the client has gone before it had its answer.

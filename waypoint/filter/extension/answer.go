@@ -115,7 +115,7 @@ func (c *call) ownAnswer() filter.Reply {
 	case c.mishap != nil || c.cut:
 		return filter.Reply{Status: http.StatusBadGateway, Details: "extension_aborted", Cause: failures.CutOff}
 	case c.tooLong:
-		return filter.Reply{Status: http.StatusInternalServerError, Details: "extension_answer_too_long", Cause: failures.ConfiguredAnswer, Why: c.m.called + ": " + errTooLong.Error()}
+		return filter.Reply{Status: http.StatusInternalServerError, Details: "extension_answer_too_long", Cause: failures.FilterFailed, Why: c.m.called + ": " + errTooLong.Error()}
 	}
 	r := filter.Reply{Status: c.status, Body: string(c.own), Details: c.m.called, Cause: failures.ConfiguredAnswer, Why: "the extension " + c.m.called + " answers"}
 	if r.Status < http.StatusOK {

@@ -77,7 +77,7 @@ func (p *plugin) logPanic(m *mishap) {
 
 // panicked is the answer to a request at which the extension has panicked.
 func (p *plugin) panicked() filter.Reply {
-	return filter.Reply{Status: http.StatusInternalServerError, Details: "extension_panicked", Why: "the extension " + p.called + " panicked"}
+	return filter.Reply{Status: http.StatusInternalServerError, Details: "extension_panicked", Cause: failures.FilterFailed, Why: "the extension " + p.called + " panicked"}
 }
 
 // hooks is an extension that sees heads only.

@@ -396,7 +396,7 @@ func (c *conversation) verdict(err error, given bool) *filter.Reply {
 		c.f.count("failure_mode_allowed")
 		return nil
 	}
-	r := &filter.Reply{Status: c.f.errorStatus, Cause: failures.Unknown, Why: "the external processor " + c.target() + " failed: " + err.Error()}
+	r := &filter.Reply{Status: c.f.errorStatus, Cause: failures.FilterFailed, Why: "the external processor " + c.target() + " failed: " + err.Error()}
 	var said *rpc.StatusError
 	switch {
 	case errors.Is(err, errLate):

@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
@@ -291,7 +292,7 @@ func tooLong(s side) *filter.Reply {
 		r := consult.TooLong("its body is longer than the 1 MiB that an external processor can be shown in one piece")
 		return &r
 	}
-	return &filter.Reply{Status: http.StatusInternalServerError, Body: "Internal Server Error", Details: "response_payload_too_large",
+	return &filter.Reply{Status: http.StatusInternalServerError, Body: "Internal Server Error", Details: "response_payload_too_large", Cause: failures.FilterFailed,
 		Why: "the answer's body is longer than the 1 MiB that an external processor can be shown in one piece"}
 }
 

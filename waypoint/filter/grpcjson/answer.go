@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
@@ -99,7 +100,7 @@ func setBody(x *filter.Exchange, b []byte) {
 
 func answerTooLong() filter.Reply {
 	const text = "Response not transcoded because the transcoder's internal buffer size exceeds the configured limit."
-	return filter.Reply{Status: http.StatusInternalServerError, Body: text, Details: "grpc_json_transcode_failure{response_buffer_size_limit_reached}", Why: text}
+	return filter.Reply{Status: http.StatusInternalServerError, Body: text, Details: "grpc_json_transcode_failure{response_buffer_size_limit_reached}", Cause: failures.FilterFailed, Why: "the gRPC-JSON transcoder: " + text}
 }
 
 func unreadable(err error) filter.Reply {

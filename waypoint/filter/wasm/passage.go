@@ -224,7 +224,7 @@ func (b *passage) failed(err error) error {
 		return nil
 	}
 	return &filter.Reply{
-		Status: http.StatusServiceUnavailable, Details: "wasm_fail_stream", Cause: failures.ConfiguredAnswer, Why: "the Wasm plugin " + f.plugin.name + " has failed: " + err.Error(),
+		Status: http.StatusServiceUnavailable, Details: "wasm_fail_stream", Cause: failures.FilterFailed, Why: "the Wasm plugin " + f.plugin.name + " has failed: " + err.Error(),
 	}
 }
 

@@ -311,7 +311,7 @@ func (f *httpFilter) failed(s *stream, err error) filter.Action {
 		return filter.Continue
 	}
 	return s.x.Reply(filter.Reply{
-		Status: http.StatusServiceUnavailable, Details: "wasm_fail_stream", GRPC: telemetry.GRPC(14), Cause: failures.ConfiguredAnswer,
+		Status: http.StatusServiceUnavailable, Details: "wasm_fail_stream", GRPC: telemetry.GRPC(14), Cause: failures.FilterFailed,
 		Why: "the Wasm plugin " + f.plugin.name + " has failed: " + err.Error(),
 	})
 }
