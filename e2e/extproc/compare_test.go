@@ -29,6 +29,8 @@ type filterCase struct {
 	// Filter and Route are the filter's configuration, and that at its route.
 	Filter object `json:"filter"`
 	Route  object `json:"route"`
+	// Direct names the processor by google_grpc, and not by a cluster.
+	Direct bool `json:"direct"`
 	// Says is what the processor says of a part of the messages: see processor.Process.
 	Says object `json:"says"`
 	// Requests are "header=value … METHOD /path body". Each is made over HTTP/1.1 and over HTTP/2. The backend answers with the request that it got.
@@ -50,6 +52,9 @@ func configure(r *mesh.Resources, address string, cases []filterCase) {
 	var added, hosts []any
 	for i, c := range cases {
 		config := object{"@type": extProc + "ExternalProcessor", "grpc_service": object{"envoy_grpc": object{"cluster_name": "processor"}}}
+		if c.Direct {
+			config["grpc_service"] = object{"google_grpc": object{"target_uri": address, "stat_prefix": "processor"}}
+		}
 		maps.Copy(config, c.Filter)
 		if config["message_timeout"] == nil {
 			config["message_timeout"] = "5s" // of a busy machine

@@ -11,7 +11,7 @@
 //
 // A connection may belong to one server's name, which TLS has verified, or to one client, whom a PROXY header has named. Its [Binding] says
 // so, and no request with another one goes on it. Endpoints may be names: resolver.go looks them up, dns.go follows those of the
-// configuration, dynamic.go those that clients choose, and reach.go bounds where the latter lead.
+// configuration, dynamic.go those that clients choose, and reach.go bounds where the latter lead. direct.go has servers that a filter names by their address.
 //
 // Hops: an ambient pod is reached by [dial ip:15008, TLS, CONNECT ip:port]; the HTTP/2 connections made of the first two are
 // shared by everything that goes to that pod, whichever service it belongs to.
@@ -23,7 +23,7 @@
 // Endpoints that say nothing any more are avoided, whatever is configured: silence.go has what that means, rounds.go who counts as silent, probe.go how
 // it is found out that one is back, and pool.go what becomes of connections on which nothing comes.
 //
-// Lock order: Manager.mu, then Cluster.mu, then names.mu, then Host.mu or Pool.mu; nothing is dialled, read or written under a lock.
+// Lock order: Manager.mu, then direct.mu, then Cluster.mu, then names.mu, then Host.mu or Pool.mu; nothing is dialled, read or written under a lock.
 //
 // It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
 package cluster

@@ -47,6 +47,7 @@ type Manager struct {
 	ctx      context.Context // of what nobody waits for; ends with the manager
 	end      context.CancelFunc
 
+	direct  direct
 	rounds  rounds
 	remarks remarks
 }
@@ -107,8 +108,7 @@ func (m *Manager) UpdateOnly(p *program.Program, names iter.Seq[string]) {
 				maps.Copy(bigger, known)
 				known = bigger
 			}
-			c = &Cluster{Name: name, m: m, hosts: map[string]*Host{}}
-			c.view.Store(&view{cfg: &program.Cluster{Name: name}})
+			c = m.newCluster(name)
 			known[name] = c
 		}
 		c.update(cfg)
@@ -121,6 +121,12 @@ func (m *Manager) UpdateOnly(p *program.Program, names iter.Seq[string]) {
 	if !shared {
 		m.clusters.Store(&known)
 	}
+}
+
+func (m *Manager) newCluster(name string) *Cluster {
+	c := &Cluster{Name: name, m: m, hosts: map[string]*Host{}}
+	c.view.Store(&view{cfg: &program.Cluster{Name: name}})
+	return c
 }
 
 // Prune drops the clusters that the Program adopted last does not have, with their idle connections; requests in flight finish. Call
@@ -162,6 +168,7 @@ func (m *Manager) Close() {
 	for _, c := range *m.clusters.Load() {
 		c.close()
 	}
+	m.direct.close()
 	m.tunnels.close()
 }
 
@@ -189,6 +196,7 @@ func (m *Manager) sweep() {
 			if n%int(sweepInterval/shortInterval) != 0 {
 				continue
 			}
+			m.direct.sweep(now, sweepInterval)
 			for _, c := range m.All() {
 				if d := c.Config().IdleTimeout; d == 0 || d > shortIdle {
 					c.sweep(now, sweepInterval)

@@ -35,8 +35,10 @@ const maxAnswer = 4 << 20
 
 // Service is a compiled grpc_service. It is immutable.
 type Service struct {
-	Cluster   string
+	Cluster   string // of one that is Direct: what logs call it
 	Authority string
+	// Direct is set where the service is named by its address (google_grpc).
+	Direct *cluster.Target
 	// Metadata is sent with each call: name, value, name, value.
 	Metadata []string
 }
@@ -44,10 +46,13 @@ type Service struct {
 // NewService compiles a grpc_service, without its timeout.
 func NewService(g *corev3.GrpcService) (*Service, error) {
 	e := g.GetEnvoyGrpc()
-	if e == nil {
-		return nil, errors.New("google_grpc: not supported; use envoy_grpc")
-	}
 	s := &Service{Cluster: e.GetClusterName(), Authority: e.GetAuthority()}
+	if e == nil {
+		var err error
+		if s, err = newDirect(g.GetGoogleGrpc()); err != nil {
+			return nil, fmt.Errorf("google_grpc.%w", err)
+		}
+	}
 	if s.Authority == "" {
 		// Envoy sends the name of the cluster. Servers in Go refuse the bars in istiod's, "outbound|8081||ratelimit.default.svc".
 		s.Authority = s.Cluster[strings.LastIndexByte(s.Cluster, '|')+1:]
@@ -63,7 +68,7 @@ func NewService(g *corev3.GrpcService) (*Service, error) {
 
 // With returns the service with more metadata, name, value, name, value. It takes the place of what has the same name.
 func (s *Service) With(metadata []string) *Service {
-	out := &Service{Cluster: s.Cluster, Authority: s.Authority}
+	out := &Service{Cluster: s.Cluster, Authority: s.Authority, Direct: s.Direct}
 	for i := 0; i+1 < len(s.Metadata); i += 2 {
 		if !slices.Contains(metadata, s.Metadata[i]) {
 			out.Metadata = append(out.Metadata, s.Metadata[i], s.Metadata[i+1])

@@ -27,7 +27,7 @@ type Stream struct {
 // Open calls a method, such as "/package.Service/Method", with a first message, or with nil for none. It returns when that has been sent; the service's head comes with the first
 // message that is received. When ctx ends the call does. trace is that of [Service.Call].
 func (s *Service) Open(ctx context.Context, clusters *cluster.Manager, method string, first proto.Message, trace func(*message.Head)) (*Stream, error) {
-	c, err := find(clusters, s.Cluster)
+	c, err := s.cluster(clusters)
 	if err != nil {
 		return nil, err
 	}

@@ -148,6 +148,11 @@
   filter: {grpc_service: {envoy_grpc: {cluster_name: closed}}}
   requests: ["GET /"]
 
+- name: it is named by its address
+  direct: true
+  says: {request_headers: *change}
+  requests: ["GET /", "POST / hello"]
+
 - name: it takes too long
   filter: {message_timeout: 0.1s}
   says: {request_headers: hang}

@@ -9,7 +9,7 @@
 // service is a cluster of the configuration, over gRPC (envoy_grpc) or over HTTP, whose TLS and HBONE hold. There is no runtime: keys have
 // their default value.
 //
-// Refuses: google_grpc, and what would keep from the service what it may decide by.
+// Refuses: google_grpc with credentials, and what would keep from the service what it may decide by.
 //
 // Writes: response flag UAEX with details ext_authz_denied, ext_authz_error or ext_authz_invalid; what the service adds to request and
 // response; dynamic metadata envoy.filters.http.ext_authz; Record.Authz and a line in the log; counters http.<prefix>.ext_authz.* and

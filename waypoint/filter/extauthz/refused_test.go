@@ -25,7 +25,7 @@ func TestRefusedConfigurations(t *testing.T) {
 	for config, want := range map[string]string{
 		``: "there is no service to ask",
 		`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`:                                                                                 "transport_api_version: must be V3",
-		`"transport_api_version":"V3","grpc_service":{"google_grpc":{"target_uri":"a","stat_prefix":"a"}}`:                                   "envoy_grpc",
+		`"transport_api_version":"V3","grpc_service":{"google_grpc":{"target_uri":"unix:/run/a","stat_prefix":"a"}}`:                         "google_grpc.target_uri",
 		grpcService + `,"filter_enabled_metadata":{"filter":"f","path":[{"key":"k"}],"value":{"string_match":{"safe_regex":{"regex":"("}}}}`: "filter_enabled_metadata.",
 		grpcService + `,"bootstrap_metadata_labels_key":"labels"`:                                                                            "bootstrap_metadata_labels_key: ",
 		grpcService + `,"allowed_headers":` + bad:                                                                                            "allowed_headers.",
@@ -48,7 +48,7 @@ func TestRefusedConfigurations(t *testing.T) {
 	}
 	for config, want := range map[string]string{
 		`{"check_settings":{"disable_request_body_buffering":true,"with_request_body":{"max_request_bytes":1}}}`: "may not both be set",
-		`{"check_settings":{"grpc_service":{"google_grpc":{"target_uri":"a","stat_prefix":"a"}}}}`:               "check_settings.",
+		`{"check_settings":{"grpc_service":{"google_grpc":{"target_uri":"unix:/run/a","stat_prefix":"a"}}}}`:     "check_settings.",
 		`{"check_settings":{"http_service":{"path_prefix":"/a"}}}`:                                               "check_settings.http_service",
 	} {
 		if _, err := HTTP(o).NewRoute(Parse(t, &authzv3.ExtAuthzPerRoute{}, config)); err == nil || !strings.Contains(err.Error(), want) {

@@ -16,7 +16,7 @@
 // Configured by: envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor, and ExtProcPerRoute at routes; fields/fields.txt has the fields. The service is a
 // cluster of the configuration.
 //
-// Refuses: google_grpc, the body mode GRPC, a processing_request_modifier, and modes that Envoy refuses.
+// Refuses: google_grpc with credentials, the body mode GRPC, a processing_request_modifier, and modes that Envoy refuses.
 //
 // Writes: what the service changes; dynamic metadata, where metadata_options allow it; answers with the service's details, or with
 // ext_proc_error_…; counters http.<prefix>.ext_proc.*.

@@ -4,13 +4,14 @@
 // out, one after the other.
 //
 // Configured by: envoy.extensions.filters.http.header_mutation.v3.HeaderMutation (mutations: request_mutations,
-// response_mutations; remove, append with append_action and keep_empty_value). istiod sends it as
+// response_mutations; remove, remove_on_match, append with append_action and keep_empty_value), and HeaderMutationPerRoute: the mutations of route, virtual host and route
+// configuration follow the filter's own, in this order, or with most_specific_header_mutations_wins in the reverse. istiod sends it as
 // istio.waypoint.xfcc_client_identity, to name the client in x-forwarded-client-cert.
 //
-// Refuses: query_parameter_mutations, trailer mutations, remove_on_match, formatters, configuration at routes; names that begin
+// Refuses: query_parameter_mutations, trailer mutations, formatters; names that begin
 // with ":" and host, which policy and routes have been or will be decided by; and fields that frame the message or belong to
 // the connection (content-length, transfer-encoding, connection, te, …), with which a backend may see two requests in one.
-// Envoy allows all of these.
+// Envoy allows all of these. remove_on_match passes over such names.
 //
 // Writes: headers. Where an overwriting mutation has no value to write, or one that cannot be sent, it removes the header: a
 // backend that trusts the header would otherwise read the client's own. Envoy leaves that in place.
@@ -21,6 +22,7 @@ package headermutation
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
@@ -28,10 +30,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
 
 	rulesv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/header_mutation/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
 // HTTP returns the compiler.
@@ -40,36 +44,42 @@ func HTTP(o format.Options) filter.Compiler[filter.HTTP] {
 	o.Report = nil     // an identity that is silently empty is worse than a chain that is refused
 	return filter.Compiler[filter.HTTP]{
 		New: filter.Of(func(name string, c *mutationv3.HeaderMutation) (filter.HTTP, error) {
-			m := c.GetMutations()
-			for _, field := range []struct {
-				name  string
-				isSet bool
-			}{
-				{"query_parameter_mutations", len(m.GetQueryParameterMutations()) > 0},
-				{"request_trailers_mutations", len(m.GetRequestTrailersMutations()) > 0},
-				{"response_trailers_mutations", len(m.GetResponseTrailersMutations()) > 0},
-				{"formatters", len(m.GetFormatters()) > 0},
-			} {
-				if field.isSet {
-					return nil, fmt.Errorf("mutations.%s: not supported", field.name)
-				}
-			}
-			f := &httpFilter{name: name}
-			var err error
-			if f.request, err = compile("request_mutations", m.GetRequestMutations(), o); err != nil {
-				return nil, err
-			}
-			if f.response, err = compile("response_mutations", m.GetResponseMutations(), o); err != nil {
-				return nil, err
-			}
-			return f, nil
+			own, err := compileAll(c.GetMutations(), o)
+			return &httpFilter{name: name, own: own, specificLast: c.GetMostSpecificHeaderMutationsWins()}, err
 		}),
+		NewRoute: filter.OfRoute(func(c *mutationv3.HeaderMutationPerRoute) (any, error) { return compileAll(c.GetMutations(), o) }),
 	}
+}
+
+// mutations are those of the filter, or of one level of the routes.
+type mutations struct{ request, response []mutation }
+
+func compileAll(m *mutationv3.Mutations, o format.Options) (*mutations, error) {
+	for _, field := range []struct {
+		name  string
+		isSet bool
+	}{
+		{"query_parameter_mutations", len(m.GetQueryParameterMutations()) > 0},
+		{"request_trailers_mutations", len(m.GetRequestTrailersMutations()) > 0},
+		{"response_trailers_mutations", len(m.GetResponseTrailersMutations()) > 0},
+		{"formatters", len(m.GetFormatters()) > 0},
+	} {
+		if field.isSet {
+			return nil, fmt.Errorf("mutations.%s: not supported", field.name)
+		}
+	}
+	request, err := compile("request_mutations", m.GetRequestMutations(), o)
+	if err != nil {
+		return nil, err
+	}
+	response, err := compile("response_mutations", m.GetResponseMutations(), o)
+	return &mutations{request, response}, err
 }
 
 // mutation is one step. Without a value it removes.
 type mutation struct {
 	name      string
+	names     *route.Names // in the place of name
 	value     *format.Format
 	action    corev3.HeaderValueOption_HeaderAppendAction
 	keepEmpty bool
@@ -117,9 +127,9 @@ func compileOne(c *rulesv3.HeaderMutation, o format.Options) (mutation, error) {
 		var err error
 		m.value, err = format.Compile(text, o)
 		return m, wrap("append.header", m.name, err)
-	default:
-		return mutation{}, errors.New("remove_on_match: not supported")
 	}
+	names, err := route.CompileNames(&matcherv3.ListStringMatcher{Patterns: []*matcherv3.StringMatcher{c.GetRemoveOnMatch().GetKeyMatcher()}})
+	return mutation{names: &names}, wrap("remove_on_match", "key_matcher", err)
 }
 
 func wrap(field, name string, err error) error {
@@ -146,6 +156,10 @@ func mutable(name string) error {
 func apply(steps []mutation, h *header.Fields, r *telemetry.Record) {
 	for i := range steps {
 		m := &steps[i]
+		if m.names != nil {
+			h.DelFunc(func(f *header.Field) bool { return m.names.Match(f.Name) && !consult.Framing(f.Name) })
+			continue
+		}
 		if m.value == nil {
 			h.DelName(m.name)
 			continue
@@ -170,26 +184,65 @@ func apply(steps []mutation, h *header.Fields, r *telemetry.Record) {
 }
 
 type httpFilter struct {
-	name              string
-	request, response []mutation
+	name         string
+	own          *mutations
+	specificLast bool // most_specific_header_mutations_wins
 }
 
 func (f *httpFilter) Name() string { return f.name }
 
+// ofRoute returns the mutations of all levels of the request's route, in the order in which they follow the filter's own.
+func (f *httpFilter) ofRoute(x *filter.Exchange) []any {
+	nearest := x.PerRoute(f.name)
+	if nearest == nil {
+		return nil
+	}
+	var all []any
+	if r, _ := x.Route(); r != nil {
+		all = r.(*route.Route).ConfigsOf(f.name)
+	}
+	if !slices.Contains(all, nearest) { // that of a weighted cluster
+		all = append(all, nearest)
+	}
+	if !f.specificLast {
+		slices.Reverse(all)
+	}
+	return all
+}
+
 // Request changes the request's head.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	apply(f.request, &x.Request.Fields, x.Record)
+	levels := f.ofRoute(x) // by the head as it is now
+	if levels != nil {
+		x.SetLocal(f, levels) // for the answer, wherever later filters lead the request
+	}
+	apply(f.own.request, &x.Request.Fields, x.Record)
+	for _, l := range levels {
+		if m, ok := l.(*mutations); ok { // or a level that only turns the filter on or off
+			apply(m.request, &x.Request.Fields, x.Record)
+		}
+	}
 	return filter.Continue
 }
 
 // Response changes the response's head.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	if len(f.response) == 0 {
-		return
-	}
-	x.Record.ResponseHeaders = x.Response // for %RESP(…)%
-	apply(f.response, &x.Response.Fields, x.Record)
+	levels, _ := x.Local(f).([]any)
+	f.respond(x, levels)
 }
 
 // ResponseAlone implements [filter.Bystander].
-func (f *httpFilter) ResponseAlone(x *filter.Exchange) { f.Response(x) }
+func (f *httpFilter) ResponseAlone(x *filter.Exchange) { f.respond(x, f.ofRoute(x)) }
+
+func (f *httpFilter) respond(x *filter.Exchange, levels []any) {
+	if len(f.own.response) == 0 && levels == nil {
+		return
+	}
+	x.Record.ResponseHeaders = x.Response // for %RESP(…)%
+	apply(f.own.response, &x.Response.Fields, x.Record)
+	for _, l := range levels {
+		if m, ok := l.(*mutations); ok {
+			apply(m.response, &x.Response.Fields, x.Record)
+		}
+	}
+}

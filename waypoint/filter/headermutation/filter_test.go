@@ -111,6 +111,15 @@ func TestInOrder(t *testing.T) {
 	}
 }
 
+func TestRemoveOnMatch(t *testing.T) {
+	f := compile(t, `{"request_mutations":[{"remove_on_match":{"key_matcher":{"contains":"-"}}}]}`)
+	x := New("POST", "/", "x-a: 1", "b: 2", "x-a: 3", "content-length: 4")
+	f.Request(x)
+	if got := lines(&x.Request.Fields); !slices.Equal(got, []string{"b: 2", "content-length: 4"}) {
+		t.Errorf("%q", got)
+	}
+}
+
 func TestRefused(t *testing.T) {
 	for mutations, want := range map[string]string{
 		`{"request_mutations":[{"remove":":path"}]}`:                                                   "request_mutations[0].remove",
@@ -119,7 +128,7 @@ func TestRefused(t *testing.T) {
 		`{"request_mutations":[{"append":{"header":{"key":"host","value":"x"}}}]}`:                     "host",
 		`{"request_mutations":[{"append":{"header":{"key":"a","value":"%NO_SUCH%"}}}]}`:                "NO_SUCH",
 		`{"request_mutations":[{"append":{"append":true,"header":{"key":"a","value":"b"}}}]}`:          "append_action",
-		`{"request_mutations":[{"remove_on_match":{"key_matcher":{"prefix":"x"}}}]}`:                   "remove_on_match",
+		`{"request_mutations":[{"remove_on_match":{"key_matcher":{"safe_regex":{"regex":"("}}}}]}`:     "remove_on_match",
 
 		`{"request_mutations":[{}]}`:                       "RequestMutations[0]",
 		`{"query_parameter_mutations":[{"remove":"a"}]}`:   "query_parameter_mutations",

@@ -9,7 +9,7 @@
 // istiod sends one if the EnvoyFilter's annotation envoyfilter.istio.io/referenced-services names the service. The filter state
 // envoy.ratelimit.hits_addend is how much the request counts.
 //
-// Refuses: google_grpc; actions that are extensions.
+// Refuses: google_grpc with credentials; actions that are extensions.
 //
 // Writes: response flags RL, with details request_rate_limited, x-envoy-ratelimited and the service's body, and RLSE, with details
 // rate_limiter_error and status 500; headers that the service adds, x-ratelimit-limit, -remaining and -reset, retry-after; dynamic metadata

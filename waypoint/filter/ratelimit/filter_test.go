@@ -367,8 +367,8 @@ func TestCountedWhenOver(t *testing.T) {
 func TestRefusals(t *testing.T) {
 	w := newWorld(t)
 	for config, want := range map[string]string{
-		`"rate_limit_service":{"transport_api_version":"V3","grpc_service":{"google_grpc":{"target_uri":"x","stat_prefix":"x"}}}`: "rate_limit_service.grpc_service.google_grpc",
-		`"rate_limit_service":{"grpc_service":{"envoy_grpc":{"cluster_name":"x"}}}`:                                               "transport_api_version",
+		`"rate_limit_service":{"transport_api_version":"V3","grpc_service":{"google_grpc":{"target_uri":"unix:/run/a","stat_prefix":"x"}}}`: "rate_limit_service.grpc_service.google_grpc",
+		`"rate_limit_service":{"grpc_service":{"envoy_grpc":{"cluster_name":"x"}}}`:                                                         "transport_api_version",
 		`"domain":"x"`: "RateLimitService",
 	} {
 		if !strings.Contains(config, "domain") {

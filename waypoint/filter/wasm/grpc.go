@@ -59,7 +59,7 @@ func target(in *instance, a []uint64) (to *rpc.Service, method string, _ result)
 		g = &corev3.GrpcService{TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: parts[0]}}}
 	}
 	to, err := rpc.NewService(g)
-	if clusters := in.p.h.Clusters; err != nil || clusters == nil || clusters.Get(to.Cluster) == nil {
+	if clusters := in.p.h.Clusters; err != nil || to.Direct != nil || clusters == nil || clusters.Get(to.Cluster) == nil {
 		return nil, "", statusParseFailure
 	}
 	metadata, ok := readPairs([]byte(parts[3]))

@@ -1,0 +1,57 @@
+package rpc
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"strconv"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+)
+
+// newDirect compiles a google_grpc. As in Envoy, such a service is reached as by any client of gRPC: by its address, past the mesh, and so without the waypoint's identity.
+func newDirect(g *corev3.GrpcService_GoogleGrpc) (*Service, error) {
+	switch {
+	case g.GetChannelCredentials() != nil, len(g.GetChannelCredentialsPlugin()) > 0:
+		return nil, errors.New("channel_credentials: not supported; name a cluster with TLS by envoy_grpc")
+	case len(g.GetCallCredentials()) > 0, len(g.GetCallCredentialsPlugin()) > 0, g.GetCredentialsFactoryName() != "":
+		return nil, errors.New("call_credentials: not supported; initial_metadata can carry a token")
+	}
+	authority, to, ok := parseTarget(g.GetTargetUri())
+	if !ok {
+		return nil, fmt.Errorf("target_uri %q: want host:port, alone or after dns:///, ipv4: or ipv6:", g.GetTargetUri())
+	}
+	return &Service{Cluster: authority, Authority: authority, Direct: &to}, nil
+}
+
+// parseTarget reads the forms of gRPC's naming document that stand for one host.
+func parseTarget(uri string) (authority string, to cluster.Target, ok bool) {
+	authority = uri
+	for _, scheme := range []string{"dns:///", "dns:", "ipv4:", "ipv6:"} {
+		rest, found := strings.CutPrefix(uri, scheme)
+		if _, err := strconv.Atoi(rest); found && err != nil { // "dns:53" is a host
+			authority = rest
+			break
+		}
+	}
+	host, port, err := net.SplitHostPort(authority)
+	if err != nil {
+		host, port = strings.TrimSuffix(strings.TrimPrefix(authority, "["), "]"), "443" // gRPC's default
+	}
+	_, err = netip.ParseAddr(host)
+	isName := host != "" && host != "unix" && strings.Trim(strings.ToLower(host), "abcdefghijklmnopqrstuvwxyz0123456789-_.") == ""
+	n, badPort := strconv.ParseUint(port, 10, 16)
+	return authority, cluster.Target{Host: host, Port: uint16(n)}, (err == nil || isName) && badPort == nil && n > 0
+}
+
+// cluster returns where the service's calls go.
+func (s *Service) cluster(clusters *cluster.Manager) (*cluster.Cluster, error) {
+	if s.Direct != nil {
+		return clusters.Direct(s.Cluster, *s.Direct), nil
+	}
+	return find(clusters, s.Cluster)
+}
