@@ -226,6 +226,20 @@ func TestNoRoomForAProbe(t *testing.T) {
 	}
 }
 
+// A probe that waits takes no client's place under max_connections.
+func TestProbesTakeNobodysPlace(t *testing.T) {
+	watching(t, program.Cluster{Limits: program.CircuitBreakers{MaxConnections: 1}}, func(w *watched) {
+		w.set(time.Hour, nil)
+		_, _ = w.first.Connect(context.Background(), nil)
+		if dialed, _ := w.told(); dialed != "0s 1.25s" {
+			t.Fatalf("dialled at %s: no probe is under way", dialed)
+		}
+		if !w.other.TryBeginSession() || w.other.TryBeginSession() {
+			t.Error("there has to be room for one session")
+		}
+	})
+}
+
 // ignore has the first endpoint leave so many requests without an answer, while the other one answers some and leaves some.
 func (w *watched) ignore(requests, answered, waiting int) {
 	w.other.Begin() // for the rounds to know both
