@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -238,4 +239,39 @@ func TestNameThatIsGone(t *testing.T) {
 	if looked(); !reaches("strict") {
 		t.Error("the name is back")
 	}
+}
+
+// Before a name counts as gone it is asked for again, by each family that is wanted: package net may have passed over a question that failed.
+func TestResolverAsksEachFamilyAgain(t *testing.T) {
+	for network, want := range map[string][2]int32{"ip": {2, 2}, "ip4": {2, 0}, "ip6": {0, 2}} {
+		r := answerer(t, false)
+		dial, asked := r.Dial, new([2]atomic.Int32)
+		r.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+			c, err := dial(ctx, network, address)
+			if err != nil {
+				return nil, err
+			}
+			return counting{c.(*net.UDPConn), asked}, nil
+		}
+		_, _, err := NewResolver(r).Lookup(t.Context(), network, "nobody.example.")
+		for i, family := range []string{"IPv4", "IPv6"} { // a question whose answer is slow is repeated
+			if n := asked[i].Load(); !gone(err) || n < want[i] || want[i] == 0 && n > 0 {
+				t.Errorf("%s: %d questions for %s, want %d; %v", network, n, family, want[i], err)
+			}
+		}
+	}
+}
+
+// counting counts the questions for IPv4 and for IPv6.
+type counting struct {
+	*net.UDPConn
+	asked *[2]atomic.Int32
+}
+
+func (c counting) Write(b []byte) (int, error) {
+	var m dnsmessage.Message
+	if m.Unpack(b) == nil {
+		c.asked[map[dnsmessage.Type]int{dnsmessage.TypeAAAA: 1}[m.Questions[0].Type]].Add(1)
+	}
+	return c.UDPConn.Write(b)
 }

@@ -40,7 +40,7 @@ func show(list []Descriptor) string {
 // limited is an exchange whose route leads to cluster c.
 func limited(t *testing.T, r *Route) *filter.Exchange {
 	t.Helper()
-	x := filtertest.New("GET", "/a?user=j%6fe&empty=&user=second", "x-user: joe", "x-user: jim", "x-cost: 3", ":authority: shop")
+	x := filtertest.New("GET", "/a?user=j%6fe&empty=&user=second", "x-user: joe", "x-user: jim", "x-cost: 3", "x-free: 0", "x-debt: -1", "x-dear: 1000000001", ":authority: shop")
 	x.Metadata.SetString("jwt", "sub", "joe")
 	limit, err := structpb.NewStruct(map[string]any{"requests_per_unit": 42, "unit": "HOUR"})
 	if err != nil {
@@ -106,6 +106,9 @@ func TestDescriptorOptions(t *testing.T) {
 		`{` + key + `,"hits_addend":{"number":5}}`:                                                                                      "generic_key=a, hits 5",
 		`{` + key + `,"hits_addend":{"format":"%REQ(x-cost)%","is_negative_hits":true}}`:                                                "generic_key=a, hits 3, given back",
 		`{` + key + `,"hits_addend":{"format":"%REQ(x-user)%"}}`:                                                                        "", // no number
+		`{` + key + `,"hits_addend":{"format":"%REQ(x-free)%"}}`:                                                                        "generic_key=a, hits 0",
+		`{` + key + `,"hits_addend":{"format":"%REQ(x-debt)%"}}`:                                                                        "",
+		`{` + key + `,"hits_addend":{"format":"%REQ(x-dear)%"}}`:                                                                        "",
 		`{` + key + `,"limit":{"rate_limit":{"requests_per_unit":7,"unit":"DAY"}}}`:                                                     "generic_key=a, limit 7 per DAY",
 		`{` + key + `,"limit":{"dynamic_metadata":{"metadata_key":{"key":"limits","path":[{"key":"of"}]}}}}`:                            "generic_key=a, limit 42 per HOUR",
 		`{` + key + `,"limit":{"dynamic_metadata":{"metadata_key":{"key":"limits","path":[{"key":"no"}]}}},"x_ratelimit_option":"OFF"}`: "generic_key=a",
