@@ -112,7 +112,8 @@ var filtersWith = map[string]func(string) filter.HTTP{
 				route != nil, cluster, x.PerRoute("test"), strings.TrimSpace(written(x.Trailer())))})
 		})
 	},
-	"limits": func(string) filter.HTTP { return limiter{} },
+	"stands-by": func(v string) filter.HTTP { return bystander{answers: v == "and-answers"} },
+	"limits":    func(string) filter.HTTP { return limiter{} },
 	"interrupts": func(v string) filter.HTTP { // the request after so long
 		return does(func(x *filter.Exchange) filter.Action {
 			t := time.AfterFunc(duration(v), x.Interrupt)
@@ -132,6 +133,19 @@ var filtersWith = map[string]func(string) filter.HTTP{
 		})
 	},
 	"panics": func(v string) filter.HTTP { return panics{on: v} }, // when a body has that
+}
+
+// bystander marks the answers to requests that have not reached it, or has another answer.
+type bystander struct{ answers bool }
+
+func (bystander) Name() string                           { return "test" }
+func (bystander) Request(*filter.Exchange) filter.Action { return filter.Continue }
+func (b bystander) ResponseAlone(x *filter.Exchange) {
+	if b.answers {
+		x.Reply(filter.Reply{Status: http.StatusTeapot, Details: "instead"})
+		return
+	}
+	x.Response.Fields.Append("x-stood-by", "yes")
 }
 
 type does func(*filter.Exchange) filter.Action

@@ -401,10 +401,7 @@ func (e *exchange) cutOff(err error) {
 		r := e.whyWithdrawn()
 		e.note(r.Flag, r.Details)
 	case !why.is(timeout) && why != given && e.answer.endedHere(err):
-		r := notPassed(err)
-		e.note(r.Flag, r.Details)
-		t := e.more()
-		t.cause, t.said = r.Cause, r.Why
+		e.noteNotPassed(err)
 	default:
 		t := e.more()
 		t.cause = failures.CutOff
@@ -420,16 +417,17 @@ func (e *exchange) cutOff(err error) {
 	e.down.Reset(message.InternalError)
 }
 
-// notPassed says why the body of an answer has not come through the filters.
-func notPassed(err error) filter.Reply {
-	r, said := errors.AsType[*filter.Reply](err)
-	switch {
-	case errors.Is(err, errNoRoom):
-		return overloaded.reply()
-	case !said:
-		return brokenFilter.because("a filter cannot take the answer's body: " + err.Error())
+// noteNotPassed notes why the body of an answer has not come through the filters.
+func (e *exchange) noteNotPassed(err error) {
+	r := brokenFilter.because("a filter cannot take the answer's body: " + err.Error())
+	if errors.Is(err, errNoRoom) {
+		r = overloaded.reply()
+	} else if said, ok := errors.AsType[*filter.Reply](err); ok {
+		r = filter.Reply{Flag: said.Flag, Details: cmp.Or(said.Details, r.Details), Cause: cmp.Or(said.Cause, r.Cause), Why: said.Why}
 	}
-	return filter.Reply{Flag: r.Flag, Details: cmp.Or(r.Details, rows[brokenFilter].details), Cause: cmp.Or(r.Cause, failures.FilterFailed), Why: r.Why}
+	e.note(r.Flag, r.Details)
+	t := e.more()
+	t.cause, t.said = r.Cause, r.Why
 }
 
 // left notes that the client has gone before it had its answer.

@@ -31,6 +31,7 @@ func (e *exchange) reply(r filter.Reply) {
 		return
 	}
 	if !ok {
+		e.noteNotPassed(e.answer.failed)
 		e.down.Reset(message.InternalError)
 		return
 	}
@@ -47,7 +48,6 @@ func (e *exchange) replyInstead() {
 
 // noteReply tells the record of an answer of our own.
 func (e *exchange) noteReply(r *filter.Reply) {
-	e.env.Stats.LocalReplies.Add(1)
 	e.note(r.Flag, r.Details)
 	e.noteTrouble(r)
 }
@@ -119,6 +119,7 @@ func (e *exchange) page(h *message.Head, r *filter.Reply) string {
 
 // deliver sends an answer of our own.
 func (e *exchange) deliver(h *message.Head, text []byte, trailers *header.Fields) {
+	e.env.Stats.LocalReplies.Add(1)
 	e.decorate(h)
 	if c, ok := e.down.(lastOne); ok && e.body.unfinished() {
 		c.CloseAfter()
