@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io/fs"
 	"math/rand/v2"
-	"net"
 	"os"
 	"slices"
 	"strings"
@@ -57,7 +56,7 @@ func (c *csrSource) sign(ctx context.Context, csr []byte) (*issued, error) {
 	if err != nil {
 		return nil, err
 	}
-	conn, err := grpc.NewClient("passthrough:///"+c.Address, grpc.WithTransportCredentials(creds))
+	conn, err := grpc.NewClient("passthrough:///"+c.Address, append([]grpc.DialOption{grpc.WithTransportCredentials(creds)}, c.dialOptions...)...)
 	if err != nil {
 		return nil, fmt.Errorf("CA address %q: %w", c.Address, err)
 	}
@@ -129,17 +128,13 @@ func splitChain(chain []string) (*issued, error) {
 
 // transport returns TLS towards the CA, verified against the root file, or plaintext on port 15010.
 func (c *csrSource) transport() (credentials.TransportCredentials, error) {
-	host, port, err := net.SplitHostPort(c.Address)
-	if err != nil {
-		return nil, fmt.Errorf("CA_ADDR %q: %w", c.Address, err)
-	}
-	if port == plaintextPort {
+	if c.port == plaintextPort {
 		c.log.Warn("the CA is asked in plaintext: the token can be read on the way; use port 15012", "address", c.Address)
 		return insecure.NewCredentials(), nil
 	}
 	name := c.ServerName
 	if name == "" {
-		name = host
+		name = c.host
 	}
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: name}
 	if c.RootCA != systemRootsValue {

@@ -10,28 +10,6 @@ import (
 	"time"
 )
 
-// An external signer waits for somebody to approve the request. The pod waits with it, and asks once.
-func TestSlowCA(t *testing.T) {
-	t.Parallel()
-	delay := 70 * time.Second
-	if testing.Short() {
-		delay = time.Second // races show in a second too
-	}
-	ca, cfg := startCA(t, time.Hour)
-	ca.set(func() { ca.delay = delay })
-	store := runSource(t, cfg)
-	deadline := time.Now().Add(delay + 20*time.Second)
-	for !store.Ready(WorkloadCertificate) {
-		if time.Now().After(deadline) {
-			t.Fatalf("no certificate %v after the CA has signed it: %v", 20*time.Second, store.Err(WorkloadCertificate))
-		}
-		time.Sleep(100 * time.Millisecond)
-	}
-	if n := ca.calls(); n != 1 {
-		t.Errorf("%d requests, want one", n)
-	}
-}
-
 // negativeSerial makes of a root what some appliances issue: a certificate that crypto/x509 does not read.
 func negativeSerial(t *testing.T, root []byte) []byte {
 	t.Helper()

@@ -1,11 +1,15 @@
 package identity
 
 import (
+	"cmp"
 	"context"
+	"crypto/ecdsa"
+	"crypto/rsa"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"path/filepath"
@@ -32,26 +36,34 @@ type caServer struct {
 	token     string // demanded; "": none may come
 	delay     time.Duration
 	moreRoots []byte
-	fail      []error
+	roots     *string  // sent in place of its own
+	identity  string   // issued whatever is asked for
+	fail      []error  // the next answers; nil signs
 	answer    []string // overrides the certificates
 	requests  []*securityv1.IstioCertificateRequest
 	metadata  []metadata.MD
 }
 
 func (s *caServer) CreateCertificate(ctx context.Context, req *securityv1.IstioCertificateRequest) (*securityv1.IstioCertificateResponse, error) {
-	s.mu.Lock()
-	delay := s.delay
-	s.mu.Unlock()
-	time.Sleep(delay)
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	md, _ := metadata.FromIncomingContext(ctx)
+	s.mu.Lock()
 	s.requests = append(s.requests, req)
 	s.metadata = append(s.metadata, md)
+	delay := s.delay
+	s.mu.Unlock()
+	select {
+	case <-time.After(delay):
+	case <-ctx.Done():
+		return nil, status.FromContextError(ctx.Err()).Err()
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	if len(s.fail) > 0 {
 		err := s.fail[0]
 		s.fail = s.fail[1:]
-		return nil, err
+		if err != nil {
+			return nil, err
+		}
 	}
 	if got := md.Get("authorization"); s.token == "" && len(got) > 0 || s.token != "" && (len(got) != 1 || got[0] != "Bearer "+s.token) {
 		return nil, status.Errorf(codes.Unauthenticated, "token %q", got)
@@ -66,10 +78,10 @@ func (s *caServer) CreateCertificate(ctx context.Context, req *securityv1.IstioC
 	}
 	var uris []string
 	for _, u := range csr.URIs {
-		uris = append(uris, u.String())
+		uris = append(uris, cmp.Or(s.identity, u.String()))
 	}
 	chain, _ := s.ca.issue(nopT{}, leaf{uris: uris, key: csr.PublicKey, notAfter: time.Now().Add(s.ttl)})
-	return &securityv1.IstioCertificateResponse{CertChain: []string{string(chain), string(s.moreRoots) + string(s.ca.pem)}}, nil
+	return &securityv1.IstioCertificateResponse{CertChain: []string{string(chain), *cmp.Or(s.roots, new(string(s.moreRoots)+string(s.ca.pem)))}}, nil
 }
 
 // nopT lets the server goroutine use helpers that take a testing.TB only for Helper.
@@ -92,11 +104,15 @@ func (s *caServer) calls() int {
 // startCA serves over TLS with a certificate for istiod and returns a root directory as in the container.
 func startCA(t *testing.T, ttl time.Duration) (*caServer, SourceConfig) {
 	t.Helper()
+	return startCAOn(t, ttl, must(net.Listen("tcp", "127.0.0.1:0")))
+}
+
+func startCAOn(t *testing.T, ttl time.Duration, ln net.Listener) (*caServer, SourceConfig) {
+	t.Helper()
 	ca := newTestCA(t, "mesh", nil)
 	s := &caServer{ca: ca, ttl: ttl, token: "token-1"}
-	chain, key := ca.issue(t, leaf{dns: []string{"istiod.istio-system.svc"}})
+	chain, key := ca.issue(t, leaf{dns: []string{"istiod.istio-system.svc"}, notAfter: ca.cert.NotAfter})
 	pair := must(tls.X509KeyPair(chain, key))
-	ln := must(net.Listen("tcp", "127.0.0.1:0"))
 	srv := grpc.NewServer(grpc.Creds(credentials.NewServerTLSFromCert(&pair)))
 	securityv1.RegisterIstioCertificateServiceServer(srv, s)
 	go func() { _ = srv.Serve(ln) }()
@@ -118,7 +134,12 @@ func runSource(t *testing.T, cfg SourceConfig) *Store {
 
 func runSourceWith(t *testing.T, cfg SourceConfig, store *Store) *Store {
 	t.Helper()
-	src := must(NewSource(cfg))
+	return keepRunning(t, must(NewSource(cfg)), store)
+}
+
+// keepRunning runs a source until the test ends.
+func keepRunning(t *testing.T, src Source, store *Store) *Store {
+	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- src.Run(ctx, store) }()
@@ -335,7 +356,9 @@ func TestRotateAfter(t *testing.T) {
 
 func TestRSAKeyAndKinds(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
-	for _, kind := range []KeyKind{{}, {ECDSA: true}, {ECDSA: true, P384: true}, {RSABits: 3072}} {
+	for kind, want := range map[KeyKind]string{
+		{}: "RSA-2048", {ECDSA: true}: "P-256", {ECDSA: true, P384: true}: "P-384", {RSABits: 3072}: "RSA-3072",
+	} {
 		csrPEM, keyPEM, err := newCSR(kind, must(newCSRSource(withDefaults(SourceConfig{Root: ".", CSR: CSRConfig{
 			Address: "a:1", TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint"}}))).id)
 		wantError(t, err, "")
@@ -343,6 +366,16 @@ func TestRSAKeyAndKinds(t *testing.T) {
 		csr := must(x509.ParseCertificateRequest(block.Bytes))
 		if csr.URIs[0].String() != waypointID {
 			t.Errorf("%+v asks for %v", kind, csr.URIs)
+		}
+		var got string
+		switch k := csr.PublicKey.(type) {
+		case *rsa.PublicKey:
+			got = fmt.Sprint("RSA-", k.N.BitLen())
+		case *ecdsa.PublicKey:
+			got = k.Params().Name
+		}
+		if got != want {
+			t.Errorf("%+v makes a key of %s, want %s", kind, got, want)
 		}
 		for _, e := range csr.Extensions {
 			if e.Id.Equal(subjectAltName) && !e.Critical {

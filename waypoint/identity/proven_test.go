@@ -95,6 +95,27 @@ func TestProvenChains(t *testing.T) {
 	})
 }
 
+// Chains are told apart by their bytes, and by where each certificate ends.
+func TestKeysOfChains(t *testing.T) {
+	key := func(first, second string) chainKey {
+		return keyOf([]*x509.Certificate{{Raw: []byte(first)}, {Raw: []byte(second)}}, x509.ExtKeyUsageClientAuth)
+	}
+	if k := key("ab", "c"); k == key("ax", "c") || k == key("a", "bc") {
+		t.Error("two chains have one key")
+	}
+}
+
+// A path is valid from the latest beginning to the earliest end, whichever certificates have them.
+func TestValidityOfAPath(t *testing.T) {
+	at := func(s int64) time.Time { return time.Unix(s, 0) }
+	long, short := &x509.Certificate{NotBefore: at(1), NotAfter: at(4)}, &x509.Certificate{NotBefore: at(2), NotAfter: at(3)}
+	for _, path := range [][]*x509.Certificate{{long, short}, {short, long}} {
+		if v := validityOf(path); !v.from.Equal(at(2)) || !v.until.Equal(at(3)) {
+			t.Errorf("from %d until %d, want from 2 until 3", v.from.Unix(), v.until.Unix())
+		}
+	}
+}
+
 func BenchmarkCheckChain(b *testing.B) {
 	root := newTestCA(b, "root", nil)
 	pem, _ := root.issue(b, leaf{uris: []string{clientID}})

@@ -54,6 +54,7 @@ func TestNamesOfACertificate(t *testing.T) {
 	for text, want := range map[string]string{
 		`{"san_type":"OTHER_NAME","matcher":{"exact":"a"}}`: "cannot be matched", `{"san_type":"URI"}`: "no pattern", `{"san_type":"URI","matcher":{"safe_regex":{"regex":"("}}}`: "does not compile",
 		`{"san_type":"URI","matcher":{"safe_regex":{"regex":"` + strings.Repeat("a", maxRegexSize+1) + `"}}}`: "more than",
+		`{"san_type":"URI","matcher":{"safe_regex":{"regex":"` + strings.Repeat("a", maxRegexSize) + `"}}}`:   "",
 	} {
 		p := &tlsv3.SubjectAltNameMatcher{}
 		if err := protojson.Unmarshal([]byte(text), p); err != nil {

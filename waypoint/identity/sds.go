@@ -29,6 +29,8 @@ type sdsSource struct {
 	socket string
 	node   *corev3.Node
 	log    *slog.Logger
+
+	dialOptions []grpc.DialOption // tests connect in memory
 }
 
 const secretType = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret"
@@ -37,7 +39,7 @@ func (s *sdsSource) String() string { return "SDS server at " + s.socket }
 
 // Run implements [Source]. Until the server knows this workload, and while it is away, it is asked again.
 func (s *sdsSource) Run(ctx context.Context, store *Store) error {
-	conn, err := grpc.NewClient("unix:"+s.socket, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conn, err := grpc.NewClient("unix:"+s.socket, append([]grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}, s.dialOptions...)...)
 	if err != nil {
 		return err
 	}
@@ -54,11 +56,10 @@ func (s *sdsSource) Run(ctx context.Context, store *Store) error {
 				if ctx.Err() != nil {
 					return
 				}
-				most := backoffWaiting
 				if got {
-					failures, most = 0, backoffMax
+					failures = 0
 				}
-				wait := backoff(failures, most)
+				wait := backoff(failures, backoffWaiting)
 				s.log.Warn("no secret from the SDS server, trying again", "secret", name, "socket", s.socket, "in", wait.Round(time.Millisecond), "error", explainSDS(err))
 				_ = sleep(ctx, wait) // the loop sees its end
 			}

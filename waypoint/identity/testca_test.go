@@ -15,10 +15,12 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
@@ -128,6 +130,73 @@ func (l *lines) String() string {
 }
 
 func (l *lines) logger() *slog.Logger { return slog.New(slog.NewTextHandler(l, nil)) }
+
+// want checks what was logged since the last call: one line for each text, which has all the parts between its "…".
+func (l *lines) want(t testing.TB, texts ...string) {
+	t.Helper()
+	l.mu.Lock()
+	all := l.b.String()
+	l.b.Reset()
+	l.mu.Unlock()
+	got := slices.Collect(strings.Lines(all))
+	has := func(line, text string) bool {
+		return !slices.ContainsFunc(strings.Split(text, "…"), func(part string) bool { return !strings.Contains(line, part) })
+	}
+	if !slices.EqualFunc(got, texts, has) {
+		t.Errorf("the log has\n%swant %q", all, texts)
+	}
+}
+
+// pollingStore is a store for simulated time: it has no inotify, and reads its files again every resyncInterval.
+func pollingStore(t testing.TB, root string, log *lines) *Store {
+	s := NewStore(StoreOptions{Root: root, Log: log.logger()})
+	s.files.started = true
+	go s.files.run(nil)
+	t.Cleanup(s.Close)
+	return s
+}
+
+// pass lets simulated time go by, and all that is due happen.
+func pass(d time.Duration) {
+	time.Sleep(d)
+	synctest.Wait()
+}
+
+// statusOf is what a store lists for a name; it is empty if the name is not listed.
+func statusOf(s *Store, name string) SecretStatus {
+	for _, st := range s.Secrets() {
+		if st.Name == name {
+			return st
+		}
+	}
+	return SecretStatus{}
+}
+
+// wantRoots checks the names of the CAs that a secret trusts.
+func wantRoots(t testing.TB, s *Store, name string, want ...string) {
+	t.Helper()
+	var got []string
+	for _, c := range statusOf(s, name).Anchors {
+		got = append(got, c.Subject.CommonName)
+	}
+	if !slices.Equal(got, want) {
+		t.Errorf("%s trusts %q, want %q", name, got, want)
+	}
+}
+
+// certificate issues one, and returns it as a peer's chain.
+func (ca *testCA) certificate(t testing.TB, l leaf) []*x509.Certificate {
+	t.Helper()
+	chain, _ := ca.issue(t, l)
+	return must(parseCertificates(chain))
+}
+
+func removeFile(t testing.TB, path ...string) {
+	t.Helper()
+	if err := os.RemoveAll(filepath.Join(path...)); err != nil {
+		t.Fatal(err)
+	}
+}
 
 // parseCertificates reads certificates, all of them.
 func parseCertificates(data []byte) ([]*x509.Certificate, error) {

@@ -50,6 +50,26 @@ func TestVerifierLimits(t *testing.T) {
 			c.VerifyCertificateHash = []string{hex.EncodeToString(other[:])}
 			c.VerifyCertificateSpki = []string{base64.StdEncoding.EncodeToString(spki[:])}
 		}},
+		{name: "neither hash nor key", ctx: func(c *tlsv3.CertificateValidationContext) {
+			c.VerifyCertificateHash = []string{hex.EncodeToString(other[:])}
+			c.VerifyCertificateSpki = []string{base64.StdEncoding.EncodeToString(other[:])}
+		}, err: "pinned certificate"},
+		{name: "the system's roots", ctx: func(c *tlsv3.CertificateValidationContext) {
+			c.TrustedCa, c.SystemRootCerts = nil, &tlsv3.CertificateValidationContext_SystemRootCerts{}
+		}, err: "refused (chain)"},
+		{name: "root revoked by itself", ctx: func(c *tlsv3.CertificateValidationContext) {
+			c.Crl = inline(append(root.crl(t, root.cert.SerialNumber), inter.crl(t)...))
+		}, err: "was revoked"},
+		{name: "an anchor that is no root is not looked up", ctx: func(c *tlsv3.CertificateValidationContext) {
+			c.TrustedCa, c.Crl = inline(inter.pem), inline(inter.crl(t, inter.cert.SerialNumber))
+		}},
+		{name: "a forged list is called so", ctx: func(c *tlsv3.CertificateValidationContext) {
+			c.Crl = inline(newTestCA(t, "intermediate", root).crl(t))
+		}, err: `revocation list of "CN=intermediate": x509: `},
+		{name: "a refusal says which names are wanted", ctx: func(c *tlsv3.CertificateValidationContext) {
+			must(0, protojson.Unmarshal([]byte(`{"match_subject_alt_names": [{"exact": "1"}, {"prefix": "2"}, {"suffix": "3"}, {"contains": "4"}, {"safe_regex": {"regex": "5"}}]}`), c))
+			c.TrustedCa = inline(root.pem)
+		}, err: `matches [exact "1", prefix "2", suffix "3", contains "4", regex "5"]`},
 		{name: "leaf list only", ctx: func(c *tlsv3.CertificateValidationContext) {
 			c.Crl, c.OnlyVerifyLeafCertCrl = inline(inter.crl(t)), true
 		}},

@@ -1,0 +1,190 @@
+package identity
+
+import (
+	"context"
+	"encoding/pem"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+)
+
+// Why a secret of files is not ready.
+func TestFileSecretsThatCannotBeRead(t *testing.T) {
+	root := t.TempDir()
+	chain, key := newTestCA(t, "web", nil).issue(t, leaf{})
+	for name, data := range map[string][]byte{"cert.pem": chain, "key.pem": key, "large.pem": nil, "too-large.pem": nil, "folder/a": nil} {
+		writeFile(t, data, root, name)
+	}
+	wantError(t, os.Truncate(filepath.Join(root, "large.pem"), 4<<20), "")
+	wantError(t, os.Truncate(filepath.Join(root, "too-large.pem"), 4<<20+1), "")
+	s := pollingStore(t, root, &lines{})
+	for name, want := range map[string]string{
+		"file-cert:cert.pem~key.pem":  "",
+		"file-cert:none.pem~key.pem":  "none.pem: no such file",
+		"file-cert:cert.pem~none.pem": "none.pem: no such file",
+		"file-cert:cert.pem~":         "names no pair of files",
+		"file-cert:~key.pem":          "names no pair of files",
+		"file-root:":                  "names no file",
+		"file-root:none.pem":          "none.pem: no such file",
+		"file-root:folder":            "folder is not a regular file",
+		"file-root:large.pem":         "no PEM certificate",
+		"file-root:too-large.pem":     "has 4194305 bytes; a certificate file may have 4194304",
+	} {
+		s.Require(name)
+		wantError(t, s.Err(name), want)
+	}
+}
+
+// The last good version of a file stays, and the log says whether there is one.
+func TestFileSecretThatBreaks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log lines
+		s := pollingStore(t, t.TempDir(), &log)
+		const name = "file-root:ca.pem"
+		s.Require(name)
+		s.Require(name)
+		log.want(t, "could not be read…kept=false")
+		writeFile(t, newTestCA(t, "web", nil).pem, s.root, "ca.pem")
+		pass(resyncInterval)
+		log.want(t)
+		writeFile(t, []byte("rubbish"), s.root, "ca.pem")
+		pass(resyncInterval)
+		log.want(t, "could not be read…kept=true")
+		wantRoots(t, s, name, "web")
+	})
+}
+
+// Of an operating system's bundle only the certificates that can be read are kept.
+func TestBundleOfTheSystem(t *testing.T) {
+	ca := newTestCA(t, "web", nil)
+	other := pem.EncodeToMemory(&pem.Block{Type: "TRUSTED CERTIFICATE", Bytes: ca.cert.Raw})
+	if got := parsablePEM(slices.Concat(other, negativeSerial(t, ca.pem), ca.pem)); string(got) != string(ca.pem) {
+		t.Errorf("kept:\n%s", got)
+	}
+}
+
+// mountedFiles issues what is mounted in ./etc/certs.
+func mountedFiles(t *testing.T, ca *testCA) map[string][]byte {
+	chain, key := ca.issue(t, leaf{uris: []string{waypointID}})
+	return map[string][]byte{certChainFile: chain, keyFile: key, rootCertFile: ca.pem}
+}
+
+func mount(t *testing.T, root string, files map[string][]byte) {
+	t.Helper()
+	for name, data := range files {
+		writeFile(t, data, root, fileMountedDir, name)
+	}
+}
+
+// When a mounted file cannot be used, what it held before stays, and the log says why.
+func TestMountedFilesThatBreak(t *testing.T) {
+	for _, c := range []struct {
+		file string
+		data []byte // nil: the file is gone
+		err  string
+	}{
+		{keyFile, nil, "key.pem: no such file"},
+		{keyFile, []byte("rubbish"), "key input"},
+		{rootCertFile, nil, "root-cert.pem: no such file"},
+		{rootCertFile, []byte("rubbish"), "no PEM certificate"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			var log lines
+			root := t.TempDir()
+			mount(t, root, mountedFiles(t, newTestCA(t, "mesh", nil)))
+			s := keepRunning(t, must(NewSource(SourceConfig{Root: root, Log: log.logger()})), pollingStore(t, root, &log))
+			synctest.Wait()
+			log.want(t)
+			first := serialOf(s)
+			removeFile(t, root, fileMountedDir, c.file)
+			if c.data != nil {
+				writeFile(t, c.data, root, fileMountedDir, c.file)
+			}
+			pass(resyncInterval)
+			log.want(t, "the former one stays…"+c.err)
+			wantRoots(t, s, TrustBundle, "mesh")
+			if first == "" || serialOf(s) != first {
+				t.Errorf("%s: the certificate was %q and is %q", c.file, first, serialOf(s))
+			}
+		})
+	}
+}
+
+// A source that has ended changes nothing in a store that lives on.
+func TestEndOfAFileSource(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := pollingStore(t, t.TempDir(), &lines{})
+		mount(t, s.root, mountedFiles(t, newTestCA(t, "first", nil)))
+		ctx, cancel := context.WithTimeout(t.Context(), resyncInterval/2)
+		defer cancel()
+		wantError(t, must(NewSource(SourceConfig{Root: s.root})).Run(ctx, s), "deadline exceeded")
+		mount(t, s.root, mountedFiles(t, newTestCA(t, "second", nil)))
+		pass(resyncInterval)
+		wantRoots(t, s, TrustBundle, "first")
+	})
+}
+
+// OUTPUT_CERTS gets a copy of mounted files if all three are, and nothing is written without it.
+func TestOutputOfMountedCertificates(t *testing.T) {
+	files := mountedFiles(t, newTestCA(t, "mesh", nil))
+	for name, c := range map[string]struct {
+		output, obstacle string // the obstacle is a file that is there before
+		parts            parts
+		written          bool
+		err              string
+	}{
+		"all three":             {output: "out", parts: allFiles, written: true},
+		"not asked for":         {parts: allFiles},
+		"the CA has the rest":   {output: "out", parts: parts{roots: true}},
+		"the folder is a file":  {output: "out", obstacle: "out", parts: allFiles, err: "OUTPUT_CERTS: mkdir "},
+		"no room for a draft":   {output: "out", obstacle: "out/key.pem.tmp/a", parts: allFiles, err: "OUTPUT_CERTS: open "},
+		"no room for the final": {output: "out", obstacle: "out/key.pem/a", parts: allFiles, err: "OUTPUT_CERTS: rename "},
+	} {
+		t.Run(name, func(t *testing.T) {
+			root := t.TempDir()
+			mount(t, root, files)
+			if c.obstacle != "" {
+				writeFile(t, nil, root, c.obstacle)
+			}
+			s := NewStore(StoreOptions{})
+			wantError(t, newFileSource(SourceConfig{Root: root, OutputDir: c.output}, fileMountedDir, c.parts).load(s), c.err)
+			wantRoots(t, s, TrustBundle, "mesh")
+			for name, data := range files {
+				got, err := os.ReadFile(filepath.Join(root, c.output, name))
+				if (err == nil) != c.written || c.written && string(got) != string(data) {
+					t.Errorf("%s: %q, %v", name, got, err)
+				}
+			}
+		})
+	}
+}
+
+// The mesh's revocation list is in force from the start. Neither rubbish nor its going un-revokes anybody.
+func TestFileOfRevocations(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log lines
+		ca, s := newTestCA(t, "mesh", nil), pollingStore(t, t.TempDir(), &log)
+		wantError(t, s.SetAnchors(ca.pem), "")
+		list := ca.crl(t)
+		inForce := func(when string) {
+			t.Helper()
+			if got := statusOf(s, TrustBundle).Secret.GetValidationContext().GetCrl().GetInlineBytes(); string(got) != string(list) {
+				t.Errorf("%s the list is %q", when, got)
+			}
+		}
+		writeFile(t, list, s.root, istiodCRLFile)
+		watchCRL(s.root, log.logger(), s)
+		inForce("at the start")
+		log.want(t)
+		writeFile(t, []byte("rubbish"), s.root, istiodCRLFile)
+		pass(resyncInterval)
+		inForce("after rubbish")
+		log.want(t, "revocation list not applied…no PEM revocation list")
+		removeFile(t, s.root, istiodCRLFile)
+		pass(resyncInterval)
+		inForce("without the file")
+		log.want(t)
+	})
+}
