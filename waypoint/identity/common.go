@@ -180,18 +180,12 @@ func (r *validationRef) checkBase() error {
 		return nil
 	}
 	probe := proto.Clone(r.base).(*tlsv3.CertificateValidationContext)
-	matchers := probe.MatchTypedSubjectAltNames
 	probe.MatchTypedSubjectAltNames, probe.Crl = nil, nil
 	probe.MatchSubjectAltNames = nil //nolint:staticcheck // deprecated, still honoured
 	if _, err := newVerifier(r.root, r.path, probe); err != nil {
 		return err
 	}
-	for i, m := range matchers {
-		if _, err := newSANMatcher(fmt.Sprintf("%s.match_typed_subject_alt_names[%d]", r.path, i), m); err != nil {
-			return err
-		}
-	}
-	return nil
+	return new(verifier).setNames(r.path, r.base)
 }
 
 // Ready returns nil when every secret of the context has arrived, else the errors of those that have not.

@@ -161,6 +161,22 @@ func TestOutputOfMountedCertificates(t *testing.T) {
 	}
 }
 
+// What an earlier process has written to ./etc/certs is not mounted, however OUTPUT_CERTS spells that folder: nobody would renew it.
+func TestOwnOutputIsNotMounted(t *testing.T) {
+	root := t.TempDir()
+	t.Chdir(root)
+	mount(t, root, mountedFiles(t, newTestCA(t, "mesh", nil)))
+	const ca, files = "CA localhost:15012 for spiffe://a/ns/b/sa/c", "files in etc/certs"
+	for output, want := range map[string]string{
+		"./etc/certs": ca, filepath.Join(root, "etc/certs"): ca, root + "/etc/certs/": ca, "etc": files, "out": files, "": files,
+	} {
+		source := must(NewSource(SourceConfig{OutputDir: output, CSR: CSRConfig{Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c"}}))
+		if got := source.String(); got != want {
+			t.Errorf("OUTPUT_CERTS=%s: %s, want %s", output, got, want)
+		}
+	}
+}
+
 // The mesh's revocation list is in force from the start. Neither rubbish nor its going un-revokes anybody.
 func TestFileOfRevocations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

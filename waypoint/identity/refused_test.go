@@ -35,6 +35,7 @@ func TestRefusedClientContexts(t *testing.T) {
 		{`"validation_context_sds_secret_config": {}`, "validation_context_sds_secret_config.name: is empty"},
 		{`"combined_validation_context": {"default_validation_context": {}}`, "validation_context_sds_secret_config: is missing"},
 		{`"combined_validation_context": {"default_validation_context": {"verify_certificate_hash": ["ab"]}, "validation_context_sds_secret_config": {"name": "x"}}`, "verify_certificate_hash[0]: "},
+		{`"combined_validation_context": {"default_validation_context": {"match_subject_alt_names": [{"exact": "a"}, {}]}, "validation_context_sds_secret_config": {"name": "x"}}`, "default_validation_context.match_subject_alt_names[1]: has no pattern"},
 		{`"validation_context": {"trusted_ca": {"filename": "none.pem"}}`, "trusted_ca: "},
 		{`"validation_context": {"trusted_ca": {"inline_string": "none"}}`, "trusted_ca: no PEM certificate"},
 		{`"validation_context": {"verify_certificate_hash": ["zz"]}`, "verify_certificate_hash[0]: "},

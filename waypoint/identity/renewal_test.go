@@ -306,7 +306,7 @@ func TestPlainRequest(t *testing.T) {
 
 // A certificate is not taken without roots that can be used.
 func TestAnswersWithoutRoots(t *testing.T) {
-	for _, roots := range []string{"rubbish"} {
+	for _, roots := range []string{"rubbish", ""} {
 		simulate(t, func(t *testing.T, s *simulation) {
 			s.ca.set(func() { s.ca.roots = &roots })
 			wantError(t, s.renew(t.Context()), "the CA's answer is not usable: root: ")

@@ -183,6 +183,7 @@ func TestPartsOfTheTrustBundle(t *testing.T) {
 	wantError(t, s.SetCRL([]byte("x")), "no PEM revocation list")
 	wantError(t, s.SetAnchors(unended(a)), "")
 	wantError(t, s.SetAnchors([]byte("rubbish")), "no PEM certificate")
+	wantError(t, s.SetAnchors(nil), "no PEM certificate")
 	wantError(t, s.SetExtraAnchors([]string{string(extra.pem)}), "")
 	wantRoots(t, s, TrustBundle, "a", "extra")
 	if crl := statusOf(s, TrustBundle).Secret.GetValidationContext().GetCrl(); crl != nil {

@@ -79,7 +79,7 @@ func NewSource(c SourceConfig) (Source, error) {
 	}
 	mounted := filepath.Join(c.Root, fileMountedDir)
 	var there parts
-	if outputDir(c) != mounted { // what this process writes itself is not mounted: it would never be renewed
+	if !sameFolder(outputDir(c), mounted) { // what this process writes itself is not mounted: it would never be renewed
 		there = parts{pair: filesExist(mounted, certChainFile, keyFile), roots: filesExist(mounted, rootCertFile)}
 	}
 	if c.FileMounted || there == allFiles {
@@ -120,6 +120,13 @@ func listens(socket string) bool {
 	}
 	_ = conn.Close() // only the answer mattered
 	return true
+}
+
+// sameFolder tells whether two paths lead to one folder, which is there.
+func sameFolder(a, b string) bool {
+	first, errA := os.Stat(a)
+	second, errB := os.Stat(b)
+	return errors.Join(errA, errB) == nil && os.SameFile(first, second)
 }
 
 // filesExist tells whether all of these files are there and hold something.

@@ -242,6 +242,9 @@ func (s *Store) SetWorkload(chainPEM, keyPEM []byte) error {
 // SetAnchors replaces the roots that the certificate's issuer named (PEM). The trust bundle `ROOTCA` is
 // these and the extra anchors. On error the old bundle stays.
 func (s *Store) SetAnchors(pem []byte) error {
+	if len(pem) == 0 { // rebuildAnchors would take it for roots that are still to come
+		return errNoCertificates
+	}
 	return s.rebuildAnchors(func() { s.anchors, s.domains = slices.Clone(pem), nil })
 }
 

@@ -58,21 +58,8 @@ func newVerifier(root, path string, ctx *tlsv3.CertificateValidationContext) (*v
 	if err := v.setAnchors(root, path, ctx); err != nil {
 		return nil, err
 	}
-	for i, m := range ctx.GetMatchTypedSubjectAltNames() {
-		s, err := newSANMatcher(fmt.Sprintf("%s.match_typed_subject_alt_names[%d]", path, i), m)
-		if err != nil {
-			return nil, err
-		}
-		v.sans = append(v.sans, s)
-	}
-	// Deprecated since Envoy 1.20, but a SAN restriction that is not applied would admit strangers.
-	//nolint:staticcheck // see above
-	for i, m := range ctx.GetMatchSubjectAltNames() {
-		s, err := compileSAN(fmt.Sprintf("%s.match_subject_alt_names[%d]", path, i), m, anySAN...)
-		if err != nil {
-			return nil, err
-		}
-		v.sans = append(v.sans, s)
+	if err := v.setNames(path, ctx); err != nil {
+		return nil, err
 	}
 	if err := v.setPins(path, ctx); err != nil {
 		return nil, err
@@ -116,6 +103,27 @@ func (v *verifier) setAnchors(root, path string, ctx *tlsv3.CertificateValidatio
 		if v.anchors, err = x509.SystemCertPool(); err != nil {
 			return fieldErrorf(path+".system_root_certs", "%v", err)
 		}
+	}
+	return nil
+}
+
+// setNames compiles the matchers of subject alternative names.
+func (v *verifier) setNames(path string, ctx *tlsv3.CertificateValidationContext) error {
+	for i, m := range ctx.GetMatchTypedSubjectAltNames() {
+		s, err := newSANMatcher(fmt.Sprintf("%s.match_typed_subject_alt_names[%d]", path, i), m)
+		if err != nil {
+			return err
+		}
+		v.sans = append(v.sans, s)
+	}
+	// Deprecated since Envoy 1.20, but a SAN restriction that is not applied would admit strangers.
+	//nolint:staticcheck // see above
+	for i, m := range ctx.GetMatchSubjectAltNames() {
+		s, err := compileSAN(fmt.Sprintf("%s.match_subject_alt_names[%d]", path, i), m, anySAN...)
+		if err != nil {
+			return err
+		}
+		v.sans = append(v.sans, s)
 	}
 	return nil
 }
