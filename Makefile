@@ -39,8 +39,8 @@ demo: ## the main job on one machine, with nothing installed but Go
 	@$(BIN)/waypoint demo $(DEMOFLAGS)
 
 test: ## what needs Go alone
-	@# Some tests wait more than they compute: hence -p. Package identity begins early, since it waits for a CA that takes its minute.
-	go test -p 4 -parallel 8 ./waypoint/identity ./...
+	@# Some tests wait more than they compute: hence -p.
+	go test -p 4 -parallel 8 ./...
 	@echo
 	@echo "Not run: make race       the same under the race detector"
 	@echo "         make e2e        beside a real istiod, in the test's process, and a real Envoy"

@@ -102,7 +102,10 @@ func compileSAN(path string, m *matcherv3.StringMatcher, kinds ...tlsv3.SubjectA
 			return out, fieldErrorf(path+".safe_regex", "has %d bytes, more than %d", len(pattern), maxRegexSize)
 		}
 		// Envoy demands a match of the whole name.
-		re, err := regexp.Compile(`\A(?:` + pattern + `)\z`)
+		re, err := regexp.Compile(pattern) // alone first: wrapped at once, "a)|(b" would become valid, and match parts of names
+		if err == nil {
+			re, err = regexp.Compile(`\A(?:` + pattern + `)\z`)
+		}
 		if err != nil {
 			return out, fieldErrorf(path+".safe_regex", "does not compile: %v", err)
 		}

@@ -53,6 +53,7 @@ func TestNamesOfACertificate(t *testing.T) {
 	}
 	for text, want := range map[string]string{
 		`{"san_type":"OTHER_NAME","matcher":{"exact":"a"}}`: "cannot be matched", `{"san_type":"URI"}`: "no pattern", `{"san_type":"URI","matcher":{"safe_regex":{"regex":"("}}}`: "does not compile",
+		`{"san_type":"URI","matcher":{"safe_regex":{"regex":"a)|(b"}}}`:                                       "does not compile",
 		`{"san_type":"URI","matcher":{"safe_regex":{"regex":"` + strings.Repeat("a", maxRegexSize+1) + `"}}}`: "more than",
 		`{"san_type":"URI","matcher":{"safe_regex":{"regex":"` + strings.Repeat("a", maxRegexSize) + `"}}}`:   "",
 	} {
