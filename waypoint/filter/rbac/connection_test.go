@@ -81,6 +81,50 @@ func TestDotBehindTheServerName(t *testing.T) {
 	}
 }
 
+// The reason why a name with a dot has passed is about the name as the client sent it.
+func TestReasonHasTheDot(t *testing.T) {
+	f := Build(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
+		one("ALLOW", "p", `{"requested_server_name":{"prefix":"shop."}}`, anybody)+`}`))
+	conn := New("GET", "/").Conn
+	conn.RequestedServerName, conn.Wanted = "shop.example.", telemetry.WantReasons
+	if d := f.Connect(conn); d != nil || !strings.Contains(conn.Authz.Detail, `"shop.example."`) {
+		t.Errorf("denial %v, reason %q", d, conn.Authz.Detail)
+	}
+}
+
+// A client whose certificate has no URI goes by its DNS names, or by its subject.
+func TestOtherNamesOfACertificate(t *testing.T) {
+	for name, passes := range map[string]bool{"web.example": true, "CN=web": true, "other.example": false} {
+		f := Build(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
+			one("ALLOW", "p", anybody, `{"authenticated":{"principal_name":{"exact":"`+name+`"}}}`)+`}`))
+		conn := New("GET", "/").Conn
+		conn.TLS, conn.PeerDNSSANs, conn.PeerSubject = true, []string{"web.example"}, "CN=web"
+		if d := f.Connect(conn); (d == nil) != passes {
+			t.Errorf("%s is allowed: denial %v", name, d)
+		}
+	}
+}
+
+// The prefix of a network filter's counters gets a dot if it has none. There are no counters per policy.
+func TestCountersOfConnections(t *testing.T) {
+	stats, rules := metrics.NewStats(), one("ALLOW", "p", anybody, anybody)
+	f := Build(t, rbac.Network(rbac.Options{Stats: stats}), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"db","rules":`+rules+`,"shadow_rules":`+rules+`}`))
+	f.Connect(New("GET", "/").Conn)
+	counts(t, stats, map[string]uint64{"db.rbac.allowed": 1, "db.rbac.shadow_allowed": 1})
+	for _, name := range []string{"db.rbac.policy.p.allowed", "db.rbac.policy.p.shadow_allowed"} {
+		if _, ok := stats.Lookup(name); ok {
+			t.Errorf("there is a counter %s", name)
+		}
+	}
+}
+
+func TestNetworkFilterOfAnotherMessage(t *testing.T) {
+	_, err := rbac.Network(rbac.Options{Stats: metrics.NewStats()}).New("n", &httpv3.RBAC{})
+	if err == nil || !strings.HasSuffix(err.Error(), "not a network RBAC") {
+		t.Errorf("error %v", err)
+	}
+}
+
 // An address that is not known matches a denial by it: there is no port 0 to be mistaken for.
 func TestConnectionToNowhere(t *testing.T) {
 	f := Build(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+one("DENY", "p", `{"destination_ip":{"address_prefix":"10.0.0.0","prefix_len":8}}`, anybody)+`}`))
@@ -101,6 +145,7 @@ func TestWhoIsTold(t *testing.T) {
 	}{
 		{"in the mesh", func(*filter.Conn) {}, Principal, Principal, "10.0.0.1"},
 		{"TLS outside of it", func(c *filter.Conn) { c.State, c.TLS, c.PeerURISAN = filter.State{}, true, "spiffe://elsewhere/x" }, "spiffe://elsewhere/x", "10.0.0.1", "10.0.0.1"},
+		{"a certificate without a URI", func(c *filter.Conn) { c.State, c.TLS = filter.State{}, true }, "", "10.0.0.1", "10.0.0.1"},
 		{"nobody known", func(c *filter.Conn) { c.State = filter.State{} }, "", "10.0.0.1", "10.0.0.1"},
 		{"an address that is not known", func(c *filter.Conn) { c.State, c.Remote = filter.State{}, netip.AddrPort{} }, "", "", ""},
 	} {
@@ -125,12 +170,15 @@ func TestWhoIsTold(t *testing.T) {
 		for i, line := range lines {
 			var l struct {
 				Line struct {
-					Principal, Source string
-					Shadow            bool
+					Principal, Source, Destination string
+					Shadow                         bool
 				} `json:"rbac_audit_log"`
 			}
 			if err := json.Unmarshal([]byte(line), &l); err != nil || l.Line.Principal != c.principal || l.Line.Source != c.log || l.Line.Shadow != (i == 0) {
 				t.Errorf("%s: %s %v", c.what, line, err)
+			}
+			if l.Line.Destination != "10.96.0.10:80" {
+				t.Errorf("%s: destination %q", c.what, l.Line.Destination)
 			}
 		}
 		for line := range strings.Lines(log.String()) {
@@ -198,5 +246,21 @@ func TestMetadataOfTheRoute(t *testing.T) {
 	x.Record.Metadata = nil
 	if f.Request(x) != filter.Continue {
 		t.Error("refused for what is not there")
+	}
+}
+
+// The shadow rules of a route report under its prefix, or under the filter's if it has none.
+func TestShadowPrefixOfTheRoute(t *testing.T) {
+	f := compile(t, metrics.NewStats(), `{"shadow_rules_stat_prefix":"filter_"}`)
+	for prefix, key := range map[string]string{"": "filter_shadow_engine_result", "route_": "route_shadow_engine_result"} {
+		r, err := rbac.HTTP(rbac.Options{}).NewRoute(Parse(t, &httpv3.RBACPerRoute{}, `{"rbac":{"shadow_rules_stat_prefix":"`+prefix+`","shadow_rules":{}}}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		x := New("GET", "/")
+		Route(x, r)
+		if f.Request(x) != filter.Continue || get(x, key) != "denied" {
+			t.Errorf("prefix %q: metadata %v", prefix, x.Metadata.Struct(ns))
+		}
 	}
 }

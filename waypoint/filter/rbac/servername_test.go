@@ -33,4 +33,9 @@ func TestWhoReadsTheServerName(t *testing.T) {
 	if !readsServerName(filtertest.Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"a","matcher":{}}`)) || !readsServerName(filtertest.Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"a","shadow_matcher":{}}`)) {
 		t.Error("a matcher tree may ask for it")
 	}
+	for _, policy := range []string{`{"condition":{}}`, `{"checked_condition":{}}`, `{"permissions":[{"matcher":{}}]}`} {
+		if !readsServerName(filtertest.Parse(t, &networkv3.RBAC{}, `{"rules":{"policies":{"p":`+policy+`}}}`)) {
+			t.Errorf("%s may ask for it", policy)
+		}
+	}
 }
