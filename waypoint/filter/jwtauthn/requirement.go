@@ -28,7 +28,7 @@ type requirement struct {
 	provider  *provider
 	audiences audiences // in place of the provider's
 	parts     []requirement
-	// orMissing and orFailed belong to anyOf and anyProvider.
+	// orMissing belongs to anyOf, orFailed to anyProvider too, which never needs a token.
 	orMissing, orFailed bool
 }
 
@@ -42,7 +42,7 @@ func (f *httpFilter) compileRequirement(c *jwtv3.JwtRequirement) (r requirement,
 	case *jwtv3.JwtRequirement_ProviderAndAudiences:
 		return f.requireProvider(t.ProviderAndAudiences.GetProviderName(), t.ProviderAndAudiences.GetAudiences())
 	case *jwtv3.JwtRequirement_AllowMissing:
-		return requirement{need: anyProvider, orMissing: true}, nil
+		return requirement{need: anyProvider}, nil
 	case *jwtv3.JwtRequirement_AllowMissingOrFailed:
 		return requirement{need: anyProvider, orFailed: true}, nil
 	case *jwtv3.JwtRequirement_RequiresAll:

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// What older releases of istiod send in the place of keys that they could not fetch has the URL in it. That of later ones is in e2e/trouble, as a real istiod sends it.
+// What older releases of istiod send in the place of keys that they could not fetch has the URL in it. e2e/trouble has what a real istiod sends.
 func TestKeysThatIstiodCouldNotFetch(t *testing.T) {
 	for modulus, want := range map[string]string{
 		unfetchedPrefix + "https://accounts.example/keys": "istiod could not fetch them from https://accounts.example/keys",
@@ -19,5 +19,19 @@ func TestKeysThatIstiodCouldNotFetch(t *testing.T) {
 		if set.unfetched() != (want != "") || want != "" && set.whyUnfetched() != want {
 			t.Errorf("%s: %v, %s", modulus, set.unfetched(), set.whyUnfetched())
 		}
+	}
+}
+
+// Later releases send the same key whatever the URL: PublicOnlyJwks of pilot/pkg/model.
+func TestKeyThatIstiodHasDiscarded(t *testing.T) {
+	const modulus = "0xObjM0UvS_oaazjpEYlAbwctEJ4L8pH3OuTb7qth7gUwqet-EzQB4dgFdvSdMgrLnSncQGRjpEYz3F3viIbH-3EN3TxSlPNviHxeOdyiBVfumN8dMxb" +
+		"LvVJUpfNOnvmMxJcl-8NNjAwcOjk4otSALaYgYYyOPyvKtgVdrQr-FoubWX4yrjxW-MJ2-7OBeepUUNOsVwGV23YX03sVkkyvY3otRflkBcY3_HKpBxJ" +
+		"l9wk2GyOShN4_PNUF9-vwfnvOXMbCDX-w4PTef4geeb_GiT40YCKHTKMSPVanGRn5GExIWmki-mmqh94-mPTJyBR74ShspL3BxPZitDL574T1w"
+	set, err := parseKeys([]byte(`{"keys":[{"kty":"RSA","e":"AQAB","n":"` + modulus + `"}]}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if !set.unfetched() || set.whyUnfetched() != "istiod could not fetch them" {
+		t.Errorf("%v, %s", set.unfetched(), set.whyUnfetched())
 	}
 }

@@ -1,0 +1,196 @@
+package jwtauthn
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/go-jose/go-jose/v4"
+
+	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+)
+
+// Each section of a token has its own complaint.
+func TestSectionsOfAToken(t *testing.T) {
+	encode := func(s string) string { return base64.RawURLEncoding.EncodeToString([]byte(s)) }
+	header, claims := encode(`{"alg":"RS256"}`), encode(`{}`)
+	for text, want := range map[string]status{
+		header + "." + claims + ".AA":              valid,
+		header + "." + claims + ".AA==":            valid,
+		"." + claims + ".AA":                       badFormat,
+		header + "..AA":                            badFormat,
+		header + "." + claims + ".":                badFormat,
+		encode(`{"alg":1}`) + "." + claims + ".AA": badAlg,
+		header + ".!.AA":                           badPayload,
+		header + "." + claims + ".A===":            badSignature,
+		header + "." + claims + ".AAAAA===":        badSignature,
+	} {
+		if _, got := parse(text); got != want {
+			t.Errorf("%s: %v, want %v", text, got, want)
+		}
+	}
+}
+
+// Only brackets outside of strings count, and only while they are open.
+func TestNesting(t *testing.T) {
+	for text, want := range map[string]int{
+		`1`: 0, `{}`: 1, `[[],[],[]]`: 2, `[{},{},{}]`: 2, `[[[]],[]]`: 3, `[1,[2,[3]]]`: 3,
+		`["[[{{"]`: 1, `["]]",[]]`: 2, `["\"[["]`: 1, `["\\",[]]`: 2, `["a",[]]`: 2, `["",[]]`: 2,
+	} {
+		if got := nesting([]byte(text)); got != want {
+			t.Errorf("%s: %d, want %d", text, got, want)
+		}
+	}
+}
+
+// changedKey is the JWKS with the key of an algorithm, some of whose members are set, or removed by nil.
+func changedKey(t *testing.T, alg string, members map[string]any) []byte {
+	t.Helper()
+	var set map[string][]map[string]any
+	if err := json.Unmarshal([]byte(newIssuer().keys(t, alg)), &set); err != nil {
+		t.Fatal(err)
+	}
+	for name, v := range members {
+		if set["keys"][0][name] = v; v == nil {
+			delete(set["keys"][0], name)
+		}
+	}
+	text, err := json.Marshal(set)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return text
+}
+
+// A key verifies the tokens that name it. What it does not say of itself is open, save its curve: that of its algorithm, or P-256.
+func TestWhichKeyVerifies(t *testing.T) {
+	for _, c := range []struct {
+		alg     string
+		members map[string]any
+		want    status
+	}{
+		{"HS256", map[string]any{"kid": "other"}, unknownKey},
+		{"HS256", map[string]any{"alg": "HS384"}, unknownKey},
+		{"HS256", map[string]any{"kid": nil, "alg": nil}, valid},
+		{"HS256", map[string]any{"crv": "P-256"}, valid},
+		{"HS256", map[string]any{"k": "YQ"}, notVerified},
+		{"ES256", map[string]any{"crv": nil, "alg": nil}, valid},
+		{"ES384", map[string]any{"crv": nil}, valid},
+		{"ES384", map[string]any{"alg": nil}, valid},
+	} {
+		set, err := parseKeys(changedKey(t, c.alg, c.members))
+		if err != nil {
+			t.Fatalf("%s %v: %v", c.alg, c.members, err)
+		}
+		token, _ := parse(newIssuer().sign(t, c.alg, `{}`))
+		if got := set.verify(token); got != c.want {
+			t.Errorf("%s %v: %v, want %v", c.alg, c.members, got, c.want)
+		}
+	}
+}
+
+// A token that names a key is not verified by another one of the set. One that names none may be any key's.
+func TestTokenOfTheOtherKey(t *testing.T) {
+	i := newIssuer()
+	set, err := parseKeys([]byte(`{"keys":[{"kty":"oct","kid":"a","k":"` + strings.Repeat("A", 44) + `"},` + strings.TrimPrefix(i.keys(t, "HS256"), `{"keys":[`)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for text, want := range map[string]status{
+		i.sign(t, "HS256", `{}`):             valid,
+		i.sign(t, "HS256", `{}`, "kid", "a"): notVerified,
+		compact(t, jose.SigningKey{Algorithm: jose.HS256, Key: i["HS256"]}, `{}`, nil): valid,
+		i.sign(t, "HS256", `{}`) + "\n": notVerified, // base64 would skip it
+	} {
+		token, _ := parse(text)
+		if got := set.verify(token); got != want {
+			t.Errorf("%q: %v, want %v", text, got, want)
+		}
+	}
+}
+
+// Keys that nothing can be verified with are left out, and the error says why.
+func TestKeysThatAreOfNoUse(t *testing.T) {
+	for _, c := range []struct {
+		alg     string
+		members map[string]any
+		want    string
+	}{
+		{"RS256", map[string]any{"alg": "RSA-OAEP"}, `algorithm "RSA-OAEP" is not for keys of type "RSA"`},
+		{"RS256", map[string]any{"alg": "HS256"}, `algorithm "HS256" is not for keys of type "RSA"`},
+		{"RS256", map[string]any{"n": nil}, "missing n/e values"},
+		{"RS256", map[string]any{"e": "AA"}, "bad e value"},
+		{"HS256", map[string]any{"k": "="}, "keys[0]: "},
+	} {
+		if _, err := parseKeys(changedKey(t, c.alg, c.members)); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s %v: %v, want %s", c.alg, c.members, err, c.want)
+		}
+	}
+}
+
+// A verified token counts towards the bound with all that is kept of it, and is not verified again.
+func TestWhatIsKeptOfAToken(t *testing.T) {
+	w := newWorld(nil)
+	token := w.sign(t, "HS256", `{"iss":"me","list":["abc",1]}`)
+	for fields, more := range map[string]int{
+		``: 0,
+		`,"claim_to_headers":[{"header_name":"x-iss","claim_name":"iss"}]`: len("x-iss" + "me"),
+		`,"payload_in_metadata":"p"`:                                       5*160 + len("iss"+"me"+"list"+"abc"),
+		`,"header_in_metadata":"h"`:                                        3*160 + len("alg"+"HS256"+"kid"+"HS256"),
+	} {
+		f := w.filter(t, w.withSecret(t, "me", fields), "").(*httpFilter)
+		answers(t, f, bearer(token), "")
+		kept := f.memory.tokens.get(f.single.number, token)
+		if want := 512 + len(token) + more; kept == nil || kept.size != want {
+			t.Fatalf("%s: %+v, want the size %d", fields, kept, want)
+		}
+		answers(t, f, bearer(token), "")
+		if f.memory.tokens.get(f.single.number, token) != kept {
+			t.Errorf("%s: it was verified again", fields)
+		}
+	}
+}
+
+// A generation of tokens takes 4 MiB. A token that is verified again takes the place of what was known of it.
+func TestGenerationsOfTokens(t *testing.T) {
+	var c tokens
+	put := func(n int) *accepted {
+		a := &accepted{text: fmt.Sprint(n), size: 1 << 20}
+		c.put(1, a)
+		return a
+	}
+	for n := range 4 {
+		put(n)
+		if again := put(n); c.get(1, again.text) != again {
+			t.Errorf("token %d is not replaced", n)
+		}
+	}
+	if len(c.young) != 4 || len(c.old) != 0 {
+		t.Errorf("%d young and %d old tokens, want 4 and 0", len(c.young), len(c.old))
+	}
+	for n := range 4 {
+		put(4 + n)
+	}
+	if len(c.young) != 4 || len(c.old) != 4 {
+		t.Errorf("%d young and %d old tokens, want 4 and 4", len(c.young), len(c.old))
+	}
+}
+
+// The log says what a refused token says of itself. It blames the keys only where they could not be fetched.
+func TestWhyATokenIsRefused(t *testing.T) {
+	w := newWorld(nil)
+	f := w.filter(t, w.provider(t, ""), "")
+	for token, want := range map[string]string{
+		w.sign(t, "HS256", `{"iss":"me"}`):            `Jwks doesn't have key to match kid or alg from Jwt; issuer "me"`,
+		w.sign(t, "HS256", `{"iss":"me","exp":1}`):    `Jwt is expired since 1970-01-01 00:00:01 UTC; issuer "me"`,
+		w.sign(t, "HS256", `{"iss":"me","nbf":1e18}`): `Jwt not yet valid, only from 36812-02-20 00:36:16 UTC; issuer "me"`, // dates end there
+	} {
+		x := New("GET", "/", bearer(token))
+		f.Request(x)
+		if got := x.TakeReply().Why; got != want {
+			t.Errorf("%s, want %s", got, want)
+		}
+	}
+}
