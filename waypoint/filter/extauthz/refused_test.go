@@ -33,6 +33,7 @@ func TestRefusedConfigurations(t *testing.T) {
 		grpcService + `,"decoder_header_mutation_rules":{"allow_expression":{"regex":"("}}`:                                                  "decoder_header_mutation_rules.allow_expression: ",
 		grpcService + `,"decoder_header_mutation_rules":{"disallow_expression":{"regex":"a)|(b"}}`:                                           "decoder_header_mutation_rules.disallow_expression: ",
 		`"http_service":{"server_uri":{"uri":"http://a","cluster":"","timeout":"1s"}}`:                                                       "luster",
+		`"http_service":{` + httpService + `,"authorization_request":{"headers_to_add":[{"key":"host","value":"a"}]}}`:                       "http_service.authorization_request.headers",
 		`"http_service":{}`: "server_uri.cluster is empty",
 		`"http_service":{` + httpService + `,"path_prefix":"check"}`:                                                            `path "check" must begin with /`,
 		`"http_service":{` + httpService + `,"path_override":"/a b"}`:                                                           `path "/a b" must`,
