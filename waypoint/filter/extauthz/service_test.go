@@ -70,15 +70,17 @@ func TestServiceThatFailsIsAProblem(t *testing.T) {
 	}
 }
 
-// Without a timeout of its own, a service has Envoy's 200 ms.
-func TestDefaultTimeout(t *testing.T) {
+// A service has the timeout of its configuration, or else Envoy's 200 ms.
+func TestTimeoutOfAService(t *testing.T) {
 	o := Options{Stats: metrics.NewStats()}
-	const service = `"transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`
-	f := Build(t, HTTP(o), "authz", Parse(t, &authzv3.ExtAuthz{}, `{`+service+`}`))
-	network := Build(t, Network(o), "authz", Parse(t, &networkv3.ExtAuthz{}, `{"stat_prefix":"tcp",`+service+`}`))
-	for _, got := range []time.Duration{f.(*httpFilter).service.(*grpcService).timeout, network.(*networkFilter).timeout} {
-		if got != 200*time.Millisecond {
-			t.Errorf("the timeout is %v", got)
+	for field, want := range map[string]time.Duration{``: 200 * time.Millisecond, `,"timeout":"7s"`: 7 * time.Second} {
+		service := `"transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"c"}` + field + `}`
+		f := Build(t, HTTP(o), "authz", Parse(t, &authzv3.ExtAuthz{}, `{`+service+`}`))
+		network := Build(t, Network(o), "authz", Parse(t, &networkv3.ExtAuthz{}, `{"stat_prefix":"tcp",`+service+`}`))
+		for _, got := range []time.Duration{f.(*httpFilter).service.(*grpcService).timeout, network.(*networkFilter).timeout} {
+			if got != want {
+				t.Errorf("the timeout is %v, want %v", got, want)
+			}
 		}
 	}
 }

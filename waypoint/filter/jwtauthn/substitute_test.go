@@ -35,3 +35,12 @@ func TestKeyThatIstiodHasDiscarded(t *testing.T) {
 		t.Errorf("%v, %s", set.unfetched(), set.whyUnfetched())
 	}
 }
+
+// Only an RSA key can be istiod's.
+func TestOtherKeysAreNoSubstitute(t *testing.T) {
+	for _, alg := range []string{"ES256", "EdDSA", "HS256"} {
+		if set, err := parseKeys([]byte(newIssuer().keys(t, alg))); err != nil || set.unfetched() {
+			t.Errorf("%s is taken for one, or %v", alg, err)
+		}
+	}
+}

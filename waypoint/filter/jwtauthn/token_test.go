@@ -99,10 +99,11 @@ func TestTokenOfTheOtherKey(t *testing.T) {
 		t.Fatal(err)
 	}
 	for text, want := range map[string]status{
-		i.sign(t, "HS256", `{}`):             valid,
-		i.sign(t, "HS256", `{}`, "kid", "a"): notVerified,
+		i.sign(t, "HS256", `{}`):                                                       valid,
+		i.sign(t, "HS256", `{}`, "kid", "a"):                                           notVerified,
+		i.sign(t, "HS256", `{}`, "jwk", "no key"):                                      notVerified,
 		compact(t, jose.SigningKey{Algorithm: jose.HS256, Key: i["HS256"]}, `{}`, nil): valid,
-		i.sign(t, "HS256", `{}`) + "\n": notVerified, // base64 would skip it
+		i.sign(t, "HS256", `{}`) + "\n":                                                notVerified, // base64 would skip it
 	} {
 		token, _ := parse(text)
 		if got := set.verify(token); got != want {
