@@ -80,7 +80,7 @@ func (r *Rules) addCustom(policies []*Policy, t *Target) error {
 		}
 	}
 	for _, p := range policies {
-		r.noteProvider(p, t, providers)
+		r.noteProvider(p, t)
 	}
 	return nil
 }
@@ -141,7 +141,7 @@ func (g *customGroup) custom(providers map[string]*provider, groups []string, t 
 }
 
 // noteProvider says what becomes of a policy whose provider is not asked.
-func (r *Rules) noteProvider(p *Policy, t *Target, providers map[string]*provider) {
+func (r *Rules) noteProvider(p *Policy, t *Target) {
 	name := p.Spec.GetProvider().GetName()
 	for i := range r.Custom {
 		c := &r.Custom[i]
@@ -153,9 +153,8 @@ func (r *Rules) noteProvider(p *Policy, t *Target, providers map[string]*provide
 			return
 		}
 	}
-	if found := providers[name]; t.TCP && found != nil {
-		r.skip(p, fmt.Sprintf("extension provider %q is asked over HTTP, and istiod makes no filter of it on a TCP port", name))
-	}
+	// Every other provider has a filter.
+	r.skip(p, fmt.Sprintf("extension provider %q is asked over HTTP, and istiod makes no filter of it on a TCP port", name))
 }
 
 // badRules denies what the rules match, under other names.

@@ -239,7 +239,7 @@ func (e *enquiry) admitsAnywhere(g *Gateway, workloads []*Workload) bool {
 			return false
 		}
 	}
-	return len(workloads) > 0
+	return true
 }
 
 // admitted tells whether some ALLOW policy for a workload lets a gateway through.
@@ -269,7 +269,7 @@ func (e *enquiry) about(p *Policy) *enquiry {
 	return &enquiry{mesh: e.mesh, policy: p, version: e.version, root: e.root}
 }
 
-// guards tells whether the policy is an ALLOW policy that the ztunnel or sidecar of a workload enforces.
+// guards tells whether the policy, which has no targetRefs, is an ALLOW policy that the ztunnel or sidecar of a workload enforces.
 func (e *enquiry) guards(w *Workload) bool {
-	return e.allows() && !e.dryRun() && len(targetRefs(e.policy.Spec)) == 0 && e.covers(w)
+	return e.allows() && !e.dryRun() && e.covers(w)
 }
