@@ -65,3 +65,37 @@ func TestPoliciesOfPods(t *testing.T) {
 		}
 	}
 }
+
+// Which objects that name Gateway waypoint hold at that of namespace infra. Istio 1.24 knows a Gateway by its name alone. It looks for the policies of a
+// service's chain in that service's namespace, and for everything else in the waypoint's and the root namespace.
+func TestPoliciesOfAGateway(t *testing.T) {
+	const policy, tokens = "AuthorizationPolicy", "RequestAuthentication"
+	service := []Object{{Kind: "Service", Namespace: "shop", Name: "cart"}}
+	for _, c := range []struct {
+		version         Version
+		kind            string
+		objects         []Object
+		namespace, says string // of the object, and in its reference
+		want            bool
+	}{
+		{Newest, policy, service, "infra", "", true},
+		{Newest, policy, service, "infra", "infra", true},
+		{Newest, policy, service, "infra", "shop", false},
+		{Newest, policy, service, "shop", "infra", false},
+		{V124, policy, service, "shop", "", true},
+		{V124, policy, service, "infra", "", false},
+		{V124, policy, nil, "infra", "", true},
+		{V124, policy, nil, "istio-system", "", true},
+		{V124, policy, nil, "shop", "", false},
+		{V124, tokens, service, "infra", "", true},
+		{V124, tokens, service, "shop", "", false},
+	} {
+		waypoint := Target{Gateway: Object{Namespace: "infra", Name: "waypoint"}, Objects: c.objects, Version: c.version, RootNamespace: "istio-system"}
+		got := waypoint.excludes(c.kind, c.namespace, &securityv1beta1.AuthorizationPolicy{
+			TargetRefs: []*typev1beta1.PolicyTargetReference{{Group: gatewayGroup, Kind: "Gateway", Namespace: c.says, Name: "waypoint"}},
+		})
+		if (got == "") != c.want {
+			t.Errorf("%+v: %q", c, got)
+		}
+	}
+}

@@ -5,7 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	httpextauthzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
 	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
 	securityv1beta1 "istio.io/api/security/v1beta1"
 	typev1beta1 "istio.io/api/type/v1beta1"
 
@@ -63,6 +65,8 @@ func TestBadProviders(t *testing.T) {
 		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "twice.b", "port": 1}}`}, "write namespace/twice.b"},
 		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "y/twice.b", "port": 1}}`}, ""},
 		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1, "statusOnError": "999"}}`}, "statusOnError"},
+		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1, "statusOnError": "403"}}`}, ""},
+		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1, "statusOnError": "-4294966893"}}`}, "statusOnError"}, // 403 in its lower 32 bits
 		{Newest, []string{`{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1, "pathPrefix": "x"}}`}, "pathPrefix"},
 		{Newest, []string{`{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1, "includeHeadersInCheck": ["*"]}}`}, "includeHeadersInCheck"},
 		{Newest, []string{`{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1, "headersToUpstreamOnAllow": ["*"]}}`}, "headersToUpstreamOnAllow"},
@@ -89,6 +93,7 @@ func TestServiceOfAProvider(t *testing.T) {
 	for service, ok := range map[string]bool{
 		"a": true, "a.b-c.D9": true, "a.b.": true, "10.0.0.1": true, "::1": true, "ns/a.b": true, "*/a.b": true, "./a.b": true, "~/a.b": true, "~ns/a.b": true, "ns/*.b": true, "ns/*": true,
 		"": false, "a..b": false, ".a": false, "a.1": false, "a_b": false, "-a": false, "a-": false, "/a.b": false, "n s/a.b": false, "ns/a": false, "ns/a..b": false, "ns/a.b/c": false,
+		"ns/a_b.c": false, "ns/.b": false, strings.Repeat("a.", 127) + "aa": false, "ns/" + strings.Repeat("a.", 127) + "aa": false,
 		strings.Repeat("a", 63) + ".b": true, strings.Repeat("a", 64) + ".b": false,
 		strings.Repeat("a.", 127) + "a": true, strings.Repeat("a.", 128) + "a": false, "ns/" + strings.Repeat("a.", 127) + "a": true, "ns/" + strings.Repeat("a.", 128) + "a": false,
 	} {
@@ -172,5 +177,69 @@ func TestNotUTF8(t *testing.T) {
 	p.Name = "\xff"
 	if _, err := Compile([]Policy{p}, helloworld); err == nil {
 		t.Error("no error")
+	}
+}
+
+// A provider is checked by itself too, where the hosts of the mesh are not known.
+func TestMalformedProviders(t *testing.T) {
+	notText := provided(t, `{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1}}`)
+	notText[0].GetEnvoyExtAuthzHttp().HeadersToUpstreamOnAllow = []string{"\xff"}
+	for want, providers := range map[string][]*extensionProvider{
+		"has no name":            provided(t, `{"envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`),
+		"is neither a host name": provided(t, `{"name": "p", "envoyExtAuthzGrpc": {"service": "a_b.c", "port": 1}}`),
+		"UTF-8":                  notText,
+	} {
+		target := helloworld
+		target.Providers, target.Unvalidated = providers, true
+		if got := compiled(t, target, ask(providers[0].GetName())).Custom[0]; !strings.Contains(got.Bad, want) || got.HTTP != nil {
+			t.Errorf("%q, want %q", got.Bad, want)
+		}
+	}
+}
+
+// Before 1.30 the policies of several providers are one group, which is of none of them.
+func TestSeveralProvidersInOneGroup(t *testing.T) {
+	target := helloworld
+	target.Version = V127
+	got := compiled(t, target, ask("p"), ask("q")).Custom
+	if len(got) != 1 || got[0].Provider != "" || !strings.Contains(got[0].Bad, "several providers (p, q)") {
+		t.Errorf("%+v", got)
+	}
+}
+
+// A dry run of which no rule is left makes no rules to enforce.
+func TestEmptyDryRunOfAProvider(t *testing.T) {
+	target := helloworld
+	target.Providers, target.Unvalidated = provided(t, `{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`), true
+	p := ask("p")
+	p.Annotations = map[string]string{DryRun: "true"}
+	p.Spec.Rules[0].When = []*securityv1beta1.Condition{{Key: "nothing", Values: []string{"a"}}}
+	if got := compiled(t, target, p).Custom[0]; got.Enforced != nil || got.HTTP == nil {
+		t.Errorf("%+v", got)
+	}
+}
+
+// Each list of headers counts by itself, and a provider without any has no empty message in their place.
+func TestHeadersOfAProvider(t *testing.T) {
+	a := headerList([]string{"a"})
+	type response = httpextauthzv3.AuthorizationResponse
+	for _, c := range []struct {
+		fields   string
+		asksWith []string
+		answer   *response
+	}{
+		{`"failOpen": false`, nil, nil},
+		{`"includeHeadersInCheck": ["old"]`, []string{"old"}, nil},
+		{`"includeHeadersInCheck": ["old"], "includeRequestHeadersInCheck": ["new"]`, []string{"new"}, nil},
+		{`"headersToUpstreamOnAllow": ["a"]`, nil, &response{AllowedUpstreamHeaders: a}},
+		{`"headersToDownstreamOnDeny": ["a"]`, nil, &response{AllowedClientHeaders: a}},
+		{`"headersToDownstreamOnAllow": ["a"]`, nil, &response{AllowedClientHeadersOnSuccess: a}},
+	} {
+		target := helloworld
+		target.Providers = provided(t, `{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1, `+c.fields+`}}`)
+		got := compiled(t, target, ask("p")).Custom[0].HTTP
+		if !proto.Equal(got.GetAllowedHeaders(), headerList(c.asksWith)) || !proto.Equal(got.GetHttpService().GetAuthorizationResponse(), c.answer) {
+			t.Errorf("%s: %v", c.fields, got)
+		}
 	}
 }

@@ -6,12 +6,13 @@ func TestParseVersion(t *testing.T) {
 	for s, want := range map[string]Version{
 		"": Newest, "1.24": V124, "1.24.0": V124, "v1.27": V127, "1.27.3": release(27, 3), "1.29.1-distroless": release(29, 1),
 		"1.31.0-rc.0": release(31, 0), "1.32.0": V132, "1.32.1": release(32, 1), "1.32.9": V132, "1.40.2": V132,
+		"1.28.300": release(28, 255), "1.300": V132,
 	} {
 		if got, err := ParseVersion(s); err != nil || got != want {
 			t.Errorf("%q: %v, %v, want %v", s, got, err, want)
 		}
 	}
-	for _, s := range []string{"1.23.9", "1", "2.0", "1.x", "1.27.3.4", "latest"} {
+	for _, s := range []string{"1.23.9", "1", "2.0", "1.x", "1.27.3.4", "latest", "2.27", "1.27.x", "1.27.65536"} {
 		if got, err := ParseVersion(s); err == nil {
 			t.Errorf("%q: %v, want an error", s, got)
 		}

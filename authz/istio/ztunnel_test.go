@@ -22,6 +22,7 @@ func TestRulesAboutTheWaypoint(t *testing.T) {
 		{`from: [{source: {principals: ["*/sa/waypoint"]}}]`, true, true},
 		{`from: [{source: {principals: ["cluster.local/ns/shop/*"]}}]`, true, true},
 		{`from: [{source: {principals: ["*"]}}]`, true, true},
+		{`from: [{source: {principals: [/ns/shop/sa/waypoint]}}]`, false, false}, // every identity has a trust domain
 		{`from: [{source: {principals: ["cluster.local/ns/web/*"]}}]`, false, false},
 		{`from: [{source: {principals: [cluster.local/ns/shop/sa/web]}}]`, false, false},
 		{`from: [{source: {principals: [cluster.local/ns/shop/sa/web]}}, {source: {namespaces: [shop]}}]`, true, true},

@@ -1,0 +1,98 @@
+package istio
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// problem is the text of an error without the prefix of its lines; "" for no error.
+func problem(err error, prefix string) string {
+	if err == nil {
+		return ""
+	}
+	return strings.ReplaceAll(err.Error(), prefix, "")
+}
+
+// What the API server refuses of a rule; "" for one that it takes.
+func TestValidateRules(t *testing.T) {
+	accounts := func(n int) string { return "[" + strings.Repeat("a, ", n-1) + "a]" }
+	long := strings.Repeat("a", 320)
+	const (
+		brackets    = ": want a name in brackets after the attribute"
+		noAccount   = " is neither a service account nor namespace/serviceAccount"
+		wildcard    = ": there may be one *, at the beginning or at the end"
+		noTrustHere = "from[0].source.trustDomains: istiod 1.27.0 does not know this field; it came with 1.30.2"
+	)
+	for _, c := range []struct {
+		version    Version
+		rule, want string
+	}{
+		{V124, `from: [{source: {namespaces: [a]}}]`, ""},
+		{V127, `from: [{source: {trustDomains: [a]}}]`, noTrustHere},
+		{V127, `from: [{source: {notTrustDomains: [a]}}]`, noTrustHere},
+		{V127, `when: [{key: source.trustDomain, values: [a]}]`, `when[0].key: unknown attribute "source.trustDomain" to istiod 1.27.0; it came with 1.30.2`},
+
+		{Newest, `from: [{source: {trustDomains: ["*a", "a*"]}}]`, ""},
+		{Newest, `from: [{source: {trustDomains: ["*a*"]}}]`, `from[0].source.trustDomains: "*a*"` + wildcard},
+		{Newest, `from: [{source: {trustDomains: ["a*b"]}}]`, `from[0].source.trustDomains: "a*b"` + wildcard},
+
+		{Newest, `from: [{source: {serviceAccounts: [a/b, ` + long + `]}}]`, ""},
+		{Newest, `from: [{source: {serviceAccounts: [a` + long + `]}}]`, `from[0].source.serviceAccounts: "a` + long + `" is longer than 320 characters`},
+		{Newest, `from: [{source: {serviceAccounts: [/b]}}]`, `from[0].source.serviceAccounts: "/b"` + noAccount},
+		{Newest, `from: [{source: {serviceAccounts: [a/]}}]`, `from[0].source.serviceAccounts: "a/"` + noAccount},
+		{Newest, `from: [{source: {serviceAccounts: [a/b/c]}}]`, `from[0].source.serviceAccounts: "a/b/c"` + noAccount},
+		{Newest, `when: [{key: source.serviceAccount, values: ` + accounts(16) + `}]`, ""},
+		{Newest, `when: [{key: source.serviceAccount, values: ` + accounts(17) + `}]`, "when[0].values: 17 service accounts; at most 16 are allowed"},
+		{Newest, `when: [{key: source.serviceAccount, notValues: ` + accounts(17) + `}]`, "when[0].notValues: 17 service accounts; at most 16 are allowed"},
+
+		{Newest, `when: [{key: nothing}]`, `when[0].key: unknown attribute "nothing"`},
+		{Newest, `when: [{key: destination.port, values: [http]}]`, `when[0].values: "http" is not a port (0 to 65535)`},
+		{Newest, `when: [{key: connection.sni, notValues: [""]}]`, "when[0].notValues: an empty value"},
+		{Newest, `when: [{key: "request.headers[a]", values: [b]}]`, ""},
+		{Newest, `when: [{key: "request.headers[]", values: [b]}]`, `when[0].key: "request.headers[]"` + brackets},
+		{Newest, `when: [{key: "request.headers[name", values: [b]}]`, `when[0].key: "request.headers[name"` + brackets},
+		{Newest, `when: [{key: "request.headers.name]", values: [b]}]`, `when[0].key: "request.headers.name]"` + brackets},
+	} {
+		p := policyOf(t, "default", `rules: [{`+c.rule+`}]`)
+		if err := p.Validate(c.version); problem(err, "AuthorizationPolicy default/p: rules[0].") != c.want {
+			t.Errorf("%v: %s: %v, want %q", c.version, c.rule, err, c.want)
+		}
+	}
+}
+
+// Validate says of a policy what Compile says. Where it cannot be told what the policy is for, that alone is said.
+func TestValidateAndCompile(t *testing.T) {
+	null := policyOf(t, "default", forHelloworld)
+	null.Spec.Rules = append(null.Spec.Rules, nil)
+	for want, p := range map[string]Policy{
+		"":               policyOf(t, "default", forHelloworld+`, action: CUSTOM`), // without rules nobody is asked
+		"rules[0]: null": null,
+		"targetRefs: only one of selector, targetRef and targetRefs may be set": policyOf(t, "default", forHelloworld+`, selector: {}, rules: [{to: [{}]}]`),
+	} {
+		_, err := Compile([]Policy{p}, helloworld)
+		for _, err := range []error{err, p.Validate(Newest)} {
+			if problem(err, "AuthorizationPolicy default/p: ") != want {
+				t.Errorf("%v, want %q", err, want)
+			}
+		}
+	}
+}
+
+// Action CUSTOM is decided before anybody is authenticated: of a source it has the addresses alone.
+func TestSourcesOfCustom(t *testing.T) {
+	for field, taken := range map[string]bool{
+		"principals": false, "notPrincipals": false, "requestPrincipals": false, "notRequestPrincipals": false, "namespaces": false, "notNamespaces": false,
+		"serviceAccounts": false, "notServiceAccounts": false, "trustDomains": false, "notTrustDomains": false,
+		"ipBlocks": true, "notIpBlocks": true, "remoteIpBlocks": true, "notRemoteIpBlocks": true,
+	} {
+		want := field + ": action CUSTOM has no rules by identity"
+		if taken {
+			want = ""
+		}
+		p := policyOf(t, "default", fmt.Sprintf(`action: CUSTOM, provider: {name: opa}, rules: [{from: [{source: {%s: [10.0.0.1]}}]}]`, field))
+		if err := p.Validate(Newest); problem(err, "AuthorizationPolicy default/p: rules[0].from[0].source.") != want {
+			t.Errorf("%s: %v, want %q", field, err, want)
+		}
+	}
+}
