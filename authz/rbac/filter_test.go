@@ -2,6 +2,7 @@ package rbac
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/gowaypoint/gowaypoint/authz"
 )
@@ -92,6 +94,14 @@ func TestPerRoute(t *testing.T) {
 	}
 	if own.Enforced.Action() != authz.Deny || own.RulesStatPrefix != "own_" || own.ShadowKeys.Result != "s_shadow_engine_result" {
 		t.Errorf("%+v", own)
+	}
+	if off.RulesStatPrefix != "r_" || off.EnforcedKeys != filter.EnforcedKeys {
+		t.Errorf("the filter's prefix is not kept: %+v", off)
+	}
+	newer := &httpv3.RBACPerRoute{}
+	newer.ProtoReflect().SetUnknown(newField)
+	if err := errOf(FromHTTPPerRoute(filter, newer)); !isAboutNewField(err) {
+		t.Errorf("an override with a field that is not known: %v", err)
 	}
 	const ports = `{"rbac": {"matcher": {"matcher_tree": {"input": {"name": "i", "typed_config": {
 		"@type": "type.googleapis.com/envoy.extensions.matching.common_inputs.network.v3.SourcePortInput"}}, "exact_match_map": {"map": {"80": {"matcher": {}}}}}}}}`
@@ -193,6 +203,40 @@ func TestAbsentRules(t *testing.T) {
 	} {
 		if f, err := f(); err != nil || f.Enforced != nil || f.Shadow != nil {
 			t.Errorf("%s: %+v, %v", name, f, err)
+		}
+	}
+}
+
+// A denied connection is held for any time that is one, or not at all.
+func TestDelayOfADenial(t *testing.T) {
+	for delay, ok := range map[*durationpb.Duration]bool{{}: true, {Nanos: 1}: true, {Nanos: -1}: false, {Seconds: 1, Nanos: -1}: false} {
+		if _, err := FromNetwork(&networkv3.RBAC{StatPrefix: "tcp.", DelayDeny: delay}); (err == nil) != ok {
+			t.Errorf("%v: %v", delay, err)
+		}
+	}
+}
+
+// The names of a tree's actions are sorted, each once. The denial of a client without a certificate has none.
+func TestNamesOfATree(t *testing.T) {
+	named := func(name string) string {
+		return `{action: {name: a, typed_config: {"@type": envoy.config.rbac.v3.Action, name: ` + name + `}}}`
+	}
+	f, err := treeFilter(t, lookupBy(`"@type": envoy.extensions.matching.common_inputs.ssl.v3.UriSanInput`,
+		`exact_match_map: {map: {a: `+named("two")+`, b: `+named("one")+`, c: `+named("two")+`}}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if want := []string{"one", "two"}; !slices.Equal(f.EnforcedPolicies, want) {
+		t.Errorf("%q, want %q", f.EnforcedPolicies, want)
+	}
+}
+
+// What is found only when the rules are compiled to decide with is an error too, in shadow rules as well.
+func TestRulesThatDoNotCompile(t *testing.T) {
+	nameless := allowIf(`"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput`, `value_match: {exact: a}`)
+	for _, field := range []string{"matcher", "shadow_matcher"} {
+		if err := errOf(compileBlock(t, block{"http filter:\n", field + ": " + nameless})); err == nil || !strings.Contains(err.Error(), `header "": no name`) {
+			t.Errorf("%s: %v", field, err)
 		}
 	}
 }

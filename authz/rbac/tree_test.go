@@ -1,0 +1,96 @@
+package rbac
+
+import (
+	"net/netip"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+)
+
+// Parts of trees, in YAML.
+const (
+	inputs      = `"@type": envoy.extensions.matching.common_inputs.network.v3.`
+	headerInput = `"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput, header_name: x`
+	allows      = `{action: {name: a, typed_config: {"@type": envoy.config.rbac.v3.Action, name: p}}}`
+)
+
+// lookupBy is a matcher that looks an input up in a map of some kind.
+func lookupBy(input, kind string) string {
+	return `{matcher_tree: {input: {name: i, typed_config: {` + input + `}}, ` + kind + `}}`
+}
+
+// allowIf is a matcher that allows what passes one test of an input.
+func allowIf(input, test string) string {
+	return `{matcher_list: {matchers: [{predicate: {single_predicate: {input: {name: i, typed_config: {` + input + `}}, ` + test + `}}, on_match: ` + allows + `}]}}`
+}
+
+// byRange is a map of one range of addresses.
+func byRange(branch string) string {
+	return `custom_match: {name: m, typed_config: {"@type": xds.type.matcher.v3.IPMatcher,
+		range_matchers: [{ranges: [{address_prefix: 10.0.0.0, prefix_len: 8}], on_match: ` + branch + `}]}}`
+}
+
+func treeBlock(matcher string) block {
+	return block{"http filter:\n", "{matcher: " + strings.Join(strings.Fields(matcher), " ") + "}"}
+}
+
+func treeFilter(t *testing.T, matcher string) (*Filter, error) {
+	t.Helper()
+	return compileBlock(t, treeBlock(matcher))
+}
+
+func TestDepthOfATree(t *testing.T) {
+	nested := func(n int) string {
+		return strings.Repeat(`{on_no_match: {matcher: `, n) + `{on_no_match: ` + allows + `}` + strings.Repeat(`}}`, n)
+	}
+	if f, err := treeFilter(t, nested(100)); err != nil || !f.Enforced.Decide(&authz.Request{}).Allowed {
+		t.Errorf("100 deep: %v", err)
+	}
+	if _, err := treeFilter(t, nested(101)); err == nil || !strings.HasSuffix(err.Error(), ": matchers are nested more than 100 deep") {
+		t.Errorf("101 deep: %v", err)
+	}
+}
+
+// A branch that cannot be translated is an error with the way to it. Left out, a denial in it would be lost.
+func TestMistakesInBranches(t *testing.T) {
+	const bad = `{action: {name: a, typed_config: {"@type": google.protobuf.Empty}}}`
+	for kind, way := range map[string]string{
+		`prefix_match_map: {map: {a: ` + bad + `}}`: `prefix_match_map.map["a"]`,
+		byRange(bad): "custom_match.range_matchers[0].on_match",
+	} {
+		want := "matcher.matcher_tree." + way + ".action: not supported (extension type.googleapis.com/google.protobuf.Empty)"
+		if _, err := treeFilter(t, lookupBy(headerInput, kind)); err == nil || err.Error() != want {
+			t.Errorf("%v, want %s", err, want)
+		}
+	}
+}
+
+// An exact value is compared as text: an address or a port matches only as Envoy writes it.
+func TestExactValuesInATree(t *testing.T) {
+	request := &authz.Request{HTTP: true, Headers: testHeaders{"x": {"Abc"}}, Destination: netip.MustParseAddrPort("[2001:db8::1]:80")}
+	for _, c := range []struct {
+		input, test string
+		want        bool
+	}{
+		{headerInput, `exact: aBC, ignore_case: true`, true},
+		{headerInput, `exact: aB, ignore_case: true`, false},
+		{inputs + "DestinationIPInput", `exact: "2001:db8::1"`, true},
+		{inputs + "DestinationIPInput", `exact: "2001:DB8::1"`, false},
+		{inputs + "DestinationIPInput", `exact: "2001:db8::1%eth0"`, false},
+		{inputs + "DestinationIPInput", `exact: nonsense`, false},
+		{inputs + "DestinationPortInput", `exact: "80"`, true},
+		{inputs + "DestinationPortInput", `exact: "080"`, false},
+		{inputs + "DestinationPortInput", `exact: "65616"`, false}, // 80 in its lower 16 bits
+	} {
+		f, err := treeFilter(t, allowIf(c.input, `value_match: {`+c.test+`}`))
+		if err != nil || f.Enforced.Decide(request).Allowed != c.want {
+			t.Errorf("%s, %s: %v, want allowed %v", c.input, c.test, err, c.want)
+		}
+	}
+	// A port becomes a test of the number, which an explanation names as a port.
+	if got := destinationPort().is("8080"); !reflect.DeepEqual(got, &authz.DestinationPort{From: 8080, To: 8081}) {
+		t.Errorf("%#v", got)
+	}
+}
