@@ -229,6 +229,9 @@ func (e *enquiry) closed(w *Workload) bool {
 			}
 			guarded = true
 			open = slices.ContainsFunc(other.Spec.GetRules(), func(r *securityv1beta1.Rule) bool { // for everybody
+				if w.Mode == HasSidecar && len(r.GetFrom())+len(r.GetWhen()) == 0 { // which sees HTTP, too
+					return true
+				}
 				return len(clientFields(r)) == 0 && !atZtunnel(r, true).never
 			})
 		}

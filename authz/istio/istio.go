@@ -201,7 +201,7 @@ func (r *Rules) add(p *Policy, t *Target) error {
 	case securityv1beta1.AuthorizationPolicy_AUDIT:
 		pair, action = &r.Audit, rbacv3.RBAC_LOG
 	default:
-		return fmt.Errorf("action: %s is none of ALLOW, DENY, AUDIT and CUSTOM", p.Spec.GetAction())
+		return unknownAction(p)
 	}
 	return r.translate(p, t, pair.of(r.dryRun(p), action), "")
 }

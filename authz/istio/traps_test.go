@@ -170,6 +170,8 @@ func TestWaysAroundAWaypoint(t *testing.T) {
 		"a denial":                 {Ambient, []Policy{in("shop", "action: DENY, "+fromWeb)}, true},
 		"a dry run":                {Ambient, []Policy{asDryRun(closes)}, true},
 		"and one for everybody":    {Ambient, []Policy{in("shop", `rules: [{}]`), closes}, true},
+		"GET for all at a sidecar": {HasSidecar, []Policy{in("shop", `rules: [{to: [{operation: {methods: [GET]}}]}]`)}, true},
+		"tokens at a sidecar":      {HasSidecar, []Policy{in("shop", `rules: [{from: [{source: {requestPrincipals: ["*"]}}]}]`)}, false},
 		"a rule that needs HTTP":   {Ambient, []Policy{in("shop", `rules: [{to: [{operation: {ports: ["80"], methods: [GET]}}]}]`)}, false},
 	} {
 		m := shop("cart")

@@ -18,7 +18,14 @@ func (p *Policy) Validate(v Version) error {
 	if problems := t.problems(p); len(problems) > 0 {
 		return errors.Join(problems...)
 	}
+	if _, known := securityv1beta1.AuthorizationPolicy_Action_name[int32(p.Spec.GetAction())]; !known {
+		return p.wrap(unknownAction(p))
+	}
 	return errors.Join(validate(p, t.Version)...)
+}
+
+func unknownAction(p *Policy) error {
+	return fmt.Errorf("action: %s is none of ALLOW, DENY, AUDIT and CUSTOM", p.Spec.GetAction())
 }
 
 // validate finds what keeps a policy out of a cluster: istiod's admission webhook would refuse it, or the waypoint that gets it. Where

@@ -96,3 +96,11 @@ func TestSourcesOfCustom(t *testing.T) {
 		}
 	}
 }
+
+// An action is a number in a message, and may be one that nobody knows.
+func TestValidateKnowsTheActions(t *testing.T) {
+	p := policyOf(t, "default", "action: 9")
+	if err := p.Validate(Newest); err == nil || !strings.HasSuffix(err.Error(), ": action: 9 is none of ALLOW, DENY, AUDIT and CUSTOM") {
+		t.Error(err)
+	}
+}
