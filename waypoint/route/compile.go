@@ -240,7 +240,7 @@ func (c *compiler) fraction(f *corev3.RuntimeFractionalPercent, path string) *Fr
 	}
 	p := f.GetDefaultValue()
 	d := []uint32{100, 10_000, 1_000_000}
-	if int(p.GetDenominator()) >= len(d) {
+	if uint(p.GetDenominator()) >= uint(len(d)) { // an enum may be negative
 		return &Fraction{p.GetNumerator(), 100}
 	}
 	return &Fraction{p.GetNumerator(), d[p.GetDenominator()]}

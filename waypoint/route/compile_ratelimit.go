@@ -21,9 +21,6 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// maxStage is the highest stage number of rate limits.
-const maxStage = 10
-
 // CompileRateLimits compiles rate_limits that stand in a filter's configuration. Notes name what is left out.
 func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit, notes []string, err error) {
 	c := &compiler{opt: o, noted: map[string]bool{}}
@@ -76,9 +73,6 @@ func (c *compiler) rateLimits(path string, list []*routev3.RateLimit) ([]RateLim
 
 func (c *compiler) rateLimit(path string, l *routev3.RateLimit) (RateLimit, error) {
 	r := RateLimit{Stage: l.GetStage().GetValue(), DisableKey: l.GetDisableKey(), OnStreamDone: l.GetApplyOnStreamDone()}
-	if r.Stage > maxStage {
-		return r, fmt.Errorf("stage %d: there are stages 0 to %d", r.Stage, maxStage)
-	}
 	switch o := l.GetXRatelimitOption(); o {
 	case routev3.RateLimit_UNSPECIFIED:
 	case routev3.RateLimit_OFF:

@@ -66,6 +66,58 @@ func TestFirstOfManyRoutes(t *testing.T) {
 	}
 }
 
+// Of many routes only those are tried whose rarest text the request has.
+func TestFewRoutesAreTried(t *testing.T) {
+	for match, h := range map[string]*message.Head{
+		`path: /p%d`:                      request("h", "/p12"),
+		`prefix: /p%d/`:                   request("h", "/p12/a"),
+		`safe_regex: {regex: "^/p%d/.*"}`: request("h", "/p12/a"),
+		`prefix: /, headers: [{name: x-a, string_match: {exact: v%d}}]`:        request("h", "/", "x-a", "v12"),
+		`prefix: /, query_parameters: [{name: q, string_match: {exact: v%d}}]`: request("h", "/?q=v12"),
+	} {
+		var b strings.Builder
+		for i := range worthwhile {
+			fmt.Fprintf(&b, `{match: {%s}, route: {cluster: c}},`, fmt.Sprintf(match, i))
+		}
+		cfg, _, err := compileYAML(t, `{virtual_hosts: [{name: v, domains: ["*"], routes: [`+b.String()+`]}]}`)
+		if err != nil {
+			t.Fatal(err)
+		}
+		f := cfg.VirtualHosts[0].finder
+		if f == nil || len(f.rest) > 0 || len(f.places) != 1 {
+			t.Fatalf("%s: finder %+v", match, f)
+		}
+		if got := fmt.Sprint(f.places[0].candidates(h, beforeQuery(h.Path), nil)); got != "[[12]]" {
+			t.Errorf("%s: routes %s are tried", match, got)
+		}
+	}
+}
+
+// Routes may want more headers than the finder looks at, and a header may have many lines.
+func TestRoutesByManyHeaders(t *testing.T) {
+	var b strings.Builder
+	for i := range 2 * maxPlaces {
+		fmt.Fprintf(&b, `{name: r%d, match: {prefix: /, headers: [{name: x-%[1]d, string_match: {exact: wanted}}]}, route: {cluster: c}},`, i)
+	}
+	cfg, _, err := compileYAML(t, `{virtual_hosts: [{name: v, domains: ["*"], routes: [`+b.String()+`]}]}`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if f := cfg.VirtualHosts[0].finder; f == nil || len(f.places) != maxPlaces || len(f.rest) != maxPlaces {
+		t.Fatalf("finder %+v", f)
+	}
+	for i := range 2 * maxPlaces {
+		h := request("h", "/")
+		for range i % 5 {
+			h.Fields.Append(fmt.Sprint("x-", i), "other")
+		}
+		h.Fields.Append(fmt.Sprint("x-", i), "wanted")
+		if got := cfg.Match(&Request{Head: h}); got != cfg.VirtualHosts[0].Routes[i] {
+			t.Errorf("%q: %+v", lines(h), got)
+		}
+	}
+}
+
 // The finder chooses which routes are tried; trying all of them says what has to come of it.
 func TestFinderIsNoOpinion(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))

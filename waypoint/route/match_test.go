@@ -81,6 +81,54 @@ func TestRanges(t *testing.T) {
 	}
 }
 
+// Who explains a 404 asks which route is for the path, and for which paths the others are.
+func TestRoutesForPaths(t *testing.T) {
+	cfg, _, err := compileYAML(t, `{ignore_path_parameters_in_path_matching: true, virtual_hosts: [{name: v, domains: [h], routes: [
+		{match: {path: /a, headers: [{name: x-missing}]}, route: {cluster: c}},
+		{match: {path_separated_prefix: /a}, route: {cluster: c}},
+		{match: {prefix: /a}, route: {cluster: c}},
+		{match: {safe_regex: {regex: "/b+"}}, route: {cluster: c}},
+		{match: {connect_matcher: {}}, route: {cluster: c}}]},
+		{name: refused, domains: [refused], matcher: {}}]}`)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for h, want := range map[*message.Head]string{
+		request("h", "/a;v=1?q"): "/a", request("h", "/a/b"): "/a/*", request("h", "/ab"): "/a*", request("h", "/bb"): "regex /b+",
+		{Method: "CONNECT", Authority: "h"}: "CONNECT", request("refused", "/"): "*", request("h", "/c"): "",
+	} {
+		got := ""
+		if r := cfg.Host(h).ForPath(h); r != nil {
+			got = r.Match.PathText()
+		}
+		if got != want {
+			t.Errorf("%s%s: %q, want %q", h.Authority, h.Path, got, want)
+		}
+	}
+}
+
+// A request without a random number gets one, and keeps it for all routes.
+func TestNumberIsDrawnOnce(t *testing.T) {
+	cfg := large(t)
+	r := &Request{Head: request("h", "/")}
+	cfg.Match(r)
+	drawn := r.Random
+	if cfg.Match(r); drawn == 0 || r.Random != drawn {
+		t.Errorf("first %d, then %d", drawn, r.Random)
+	}
+}
+
+// A response has one status, and a request none.
+func TestStatusIsOneLine(t *testing.T) {
+	m := headerNamed(":status")
+	m.value = exactly("503")
+	for status, want := range map[int]bool{503: true, 502: false, 0: false} {
+		if got := m.Match(&message.Head{Status: status}); got != want {
+			t.Errorf("%d: %t", status, got)
+		}
+	}
+}
+
 // FuzzMatch: whatever a client sends, nothing panics; a route that is found does match, and what is sent on is well-formed.
 func FuzzMatch(f *testing.F) {
 	var configs []*Config

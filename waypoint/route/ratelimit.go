@@ -155,7 +155,7 @@ func describeMaskedRemote(v4, v6 int) limitAction {
 			bits = v4
 		}
 		p, err := a.WithZone("").Prefix(bits)
-		return DescriptorEntry{"masked_remote_address", p.String()}, err == nil
+		return DescriptorEntry{"masked_remote_address", p.String()}, err == nil && p.IsValid()
 	}
 }
 

@@ -3,10 +3,12 @@ package route
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"reflect"
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
@@ -135,6 +137,104 @@ func TestDescriptorOptions(t *testing.T) {
 	}
 }
 
+// limitOf compiles one limit of a filter.
+func limitOf(t *testing.T, json string) *RateLimit {
+	t.Helper()
+	limits, notes, err := CompileRateLimits([]*routev3.RateLimit{filtertest.Parse(t, &routev3.RateLimit{}, json)}, Options{})
+	if err != nil || len(notes) > 0 {
+		t.Fatalf("%s: %v, notes %q", json, err, notes)
+	}
+	return &limits[0]
+}
+
+// routeMetadata has the same text everywhere in the metadata of the route, and nothing else.
+type routeMetadata string
+
+func (m routeMetadata) Lookup(source telemetry.MetadataSource, _ string, _ []string) *structpb.Value {
+	if source != telemetry.MetadataRoute {
+		return nil
+	}
+	return structpb.NewStringValue(string(m))
+}
+
+// What an action makes of requests that lack something, or come from elsewhere.
+func TestDescriptorsOfOtherRequests(t *testing.T) {
+	const ofRoute = `"metadata":{"descriptor_key":"k","metadata_key":{"key":"a","path":[{"key":"b"}]},"source":"ROUTE_ENTRY"}`
+	from := func(a string) func(*filter.Exchange) {
+		return func(x *filter.Exchange) { x.Record.DownstreamRemote, _ = netip.ParseAddrPort(a) }
+	}
+	to := func(r any) func(*filter.Exchange) { return func(x *filter.Exchange) { filtertest.LifeOf(x).To = r } }
+	same := func(*filter.Exchange) {}
+	for i, c := range []struct {
+		action string
+		change func(*filter.Exchange)
+		want   string // "": no descriptor
+	}{
+		{`"remote_address":{}`, from(""), ""},
+		{`"masked_remote_address":{}`, from(""), ""},
+		{`"masked_remote_address":{}`, from("[fd00::1]:1"), "masked_remote_address=fd00::1/128"},
+		{`"masked_remote_address":{"v6_prefix_mask_len":16}`, from("[fd00::1]:1"), "masked_remote_address=fd00::/16"},
+		{`"destination_cluster":{}`, to(nil), ""},
+		{`"destination_cluster":{}`, to(&Route{Direct: &Direct{}}), ""},
+		{ofRoute, same, "k=gold"},
+		{ofRoute, to(nil), ""},
+		{ofRoute, func(x *filter.Exchange) { x.Record.Metadata = nil }, ""},
+		{`"dynamic_metadata":{"descriptor_key":"k","metadata_key":{"key":"a","path":[{"key":"b"}]}}`, same, ""},
+		{`"remote_address_match":{"descriptor_value":"%REQ(x-no)%","address_matcher":{"ranges":[{"address_prefix":"10.0.0.0","prefix_len":8}]}}`, same, ""},
+	} {
+		x := limited(t, one(t, `route: {cluster: c}`))
+		x.Record.Metadata = routeMetadata("gold")
+		c.change(x)
+		got := limitOf(t, `{"actions":[{`+c.action+`}]}`).Describe(nil, x)
+		if show(got) != c.want || c.want == "" && got != nil {
+			t.Errorf("%d, %s: %+v, want %q", i, c.action, got, c.want)
+		}
+	}
+}
+
+// A limit in a request's metadata counts if it has a unit and a number of 32 bits.
+func TestLimitsInMetadata(t *testing.T) {
+	l := limitOf(t, `{"actions":[{"remote_address":{}}],"limit":{"dynamic_metadata":{"metadata_key":{"key":"limits","path":[{"key":"of"}]}}}}`)
+	for fields, want := range map[string]string{
+		`"unit":"DAY","requests_per_unit":0`:          ", limit 0 per DAY",
+		`"unit":"DAY","requests_per_unit":4294967295`: ", limit 4294967295 per DAY",
+		`"unit":"DAY","requests_per_unit":4294967296`: "",
+		`"unit":"DAY","requests_per_unit":-1`:         "",
+		`"unit":"DAY","requests_per_unit":"1"`:        "",
+		`"unit":"AGE","requests_per_unit":1`:          "",
+	} {
+		x := filtertest.New("GET", "/")
+		x.Metadata.Set("limits", "of", filtertest.Parse(t, &structpb.Value{}, "{"+fields+"}"))
+		if got := show(l.Describe(nil, x)); got != "remote_address=10.0.0.1"+want {
+			t.Errorf("%s: %q", fields, got)
+		}
+	}
+}
+
+func TestMostHits(t *testing.T) {
+	l := limitOf(t, `{"actions":[{"remote_address":{}}],"hits_addend":{"format":"%REQ(x-cost)%%REQ(x-no)%"}}`)
+	if got := l.Describe(nil, filtertest.New("GET", "/", "x-cost: 1000000000")); len(got) != 1 || got[0].Hits != 1e9 {
+		t.Errorf("%+v", got)
+	}
+}
+
+// A count that is always missing would be no limit, so it is an error even for who takes notes.
+func TestHitsThatAreNeverKnown(t *testing.T) {
+	l := filtertest.Parse(t, &routev3.RateLimit{}, `{"actions":[{"remote_address":{}}],"hits_addend":{"format":"%COMMON_DURATION(X:Y)%"}}`)
+	if _, _, err := CompileRateLimits([]*routev3.RateLimit{l}, Options{Format: format.Options{Report: func(string) {}}}); !errors.Is(err, errUnsupported) {
+		t.Errorf("error %v", err)
+	}
+}
+
+func TestStagesAndHeadersOfLimits(t *testing.T) {
+	for option, want := range map[string]LimitHeaders{"UNSPECIFIED": LimitHeadersAsFilter, `"OFF"`: NoLimitHeaders, "DRAFT_VERSION_03": SendLimitHeaders} {
+		l := one(t, `route: {cluster: c, rate_limits: [{actions: [{remote_address: {}}], stage: 10, x_ratelimit_option: `+option+`}]}`).Forward.RateLimits[0]
+		if got := l.Describe(nil, filtertest.New("GET", "/")); l.Stage != 10 || len(got) != 1 || got[0].Headers != want {
+			t.Errorf("%s: stage %d, %+v", option, l.Stage, got)
+		}
+	}
+}
+
 // Which limits hold depends on the route, on its virtual host, and on who asks.
 func TestLimitsOfRouteAndHost(t *testing.T) {
 	const text = `{name: rc, virtual_hosts: [{name: v, domains: ["*"], rate_limits: [{actions: [{generic_key: {descriptor_value: host}}]}], routes: [
@@ -194,5 +294,14 @@ func TestHeadersOfAnswers(t *testing.T) {
 	}
 	if got, want := ops.List(filtertest.New("PUT", "/").Record), []string{"x-b", "1", "x-a", "PUT"}; !reflect.DeepEqual(got, want) {
 		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+// An operator without a value leaves no "-" in a header that a filter adds.
+func TestAbsentValueInAnAnswer(t *testing.T) {
+	r := filtertest.Parse(t, &routev3.Route{}, `{"response_headers_to_add":[{"header":{"key":"x-a","value":"a%REQ(x-no)%"}}]}`)
+	ops, _, err := CompileHeaders("response_headers", r.GetResponseHeadersToAdd(), Options{})
+	if got := ops.List(filtertest.New("GET", "/").Record); err != nil || !reflect.DeepEqual(got, []string{"x-a", "a"}) {
+		t.Errorf("%q, %v", got, err)
 	}
 }

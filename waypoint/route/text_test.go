@@ -41,6 +41,17 @@ func TestExpressionsMatchAsTheyAre(t *testing.T) {
 	}
 }
 
+// Of an expression its first word is known, and its longest.
+func TestWordsOfExpressions(t *testing.T) {
+	for expr, want := range map[string][2]string{
+		"abc": {"abc", "abc"}, "^ab.*cde": {"ab", "cde"}, ".*ab.c": {"", "ab"}, "(?i)ab": {}, "ab|c": {},
+	} {
+		if e, err := expression(expr); err != nil || [2]string{e.begins, e.has} != want {
+			t.Errorf("%s: begins with %q, has %q; %v", expr, e.begins, e.has, err)
+		}
+	}
+}
+
 // Routes for hundreds of versions and a long field: what most of them cost is looking for a word.
 func BenchmarkExpression(b *testing.B) {
 	field := strings.Repeat("version=12345; ", 50<<10/15)
