@@ -96,6 +96,10 @@ var settings = map[string]func(w *world, value string){
 		n, _ := strconv.Atoi(v)
 		w.cluster.Endpoints, w.cluster.Dynamic = nil, &program.Dynamic{Under: "*.example", MaxNames: n}
 	},
+	"cluster ejects-unreachable": func(w *world, _ string) { // after two failures to connect, one after the other
+		w.cluster.Outlier = &program.OutlierDetection{SplitLocalOrigin: true, ConsecutiveLocalOriginFailure: 2, EnforceLocalOrigin: 100,
+			Interval: time.Minute, BaseEjectionTime: time.Minute, MaxEjectionPercent: 100}
+	},
 	"cluster ejects": func(w *world, _ string) { // after one failure
 		w.cluster.Outlier = &program.OutlierDetection{Consecutive5xx: 1, EnforceConsecutive5xx: 100, Interval: time.Minute, BaseEjectionTime: time.Minute, MaxEjectionPercent: 100}
 	},

@@ -1,0 +1,133 @@
+package exchange
+
+import (
+	"errors"
+	"io"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// arrived is a client's stream of which all of the body has come.
+type arrived struct {
+	again
+	body *strings.Reader
+}
+
+func (s arrived) Read(p []byte) (int, error)       { return s.body.Read(p) }
+func (s arrived) Buffered() (n int, complete bool) { return s.body.Len(), true }
+
+// noting is an endpoint's stream that notes the bytes of the body, and the other calls in brackets.
+type noting struct {
+	again
+	strings.Builder
+	fails error // is what Write returns
+}
+
+func (s *noting) Write(p []byte) (int, error) {
+	if s.fails != nil {
+		return 0, s.fails
+	}
+	return s.Builder.Write(p)
+}
+func (s *noting) WriteHead(*message.Head, bool) error { s.WriteString("(head)"); return nil }
+func (s *noting) Flush() error                        { s.WriteString("(flush)"); return nil }
+func (s *noting) CloseWrite(*header.Fields) error     { s.WriteString("(end)"); return nil }
+func (s *noting) Reset(message.ResetCode)             { s.WriteString("(reset)") }
+
+// withBody is a request whose body has come, and has not been read.
+func withBody(body string) *exchange {
+	e := newExchange()
+	e.env, e.down = &Env{Budget: h2.NewBudget(1 << 20), Logger: quiet}, arrived{body: strings.NewReader(body)}
+	return e
+}
+
+// sent returns what an endpoint gets of the body, and whether that took a goroutine.
+func sent(t *testing.T, e *exchange) (got string, pumped bool) {
+	t.Helper()
+	up := &noting{}
+	if err := e.body.send(up); err != nil {
+		t.Fatal(err)
+	}
+	if e.body.pumped {
+		<-e.body.done
+	}
+	return runs(up.String()), e.body.pumped
+}
+
+// A body that is there, and can be kept for another attempt, goes with the head. A longer one follows it, once, and is not held afterwards.
+func TestBodiesThatAreThere(t *testing.T) {
+	for _, readAhead := range []bool{false, true} {
+		for size, want := range map[int]string{0: "(end)", 1: "x(end)", replayLimit: "x*65536(end)", replayLimit + 1: "(flush)x*65537"} {
+			e := withBody(strings.Repeat("x", size))
+			if readAhead {
+				if _, all, err := e.ReadBody(1 << 20); !all || err != nil {
+					t.Fatal(all, err)
+				}
+			}
+			got, pumped := sent(t, e)
+			long := size > replayLimit
+			if !strings.HasPrefix(got, want) || !strings.HasSuffix(got, "(end)") || pumped != long || e.body.replayable() == long {
+				t.Errorf("%d bytes, read ahead %t: %s, by the pump %t, for another attempt %t", size, readAhead, got, pumped, e.body.replayable())
+			}
+			if n := e.env.Budget.Held(); long && n != 0 {
+				t.Errorf("%d bytes, read ahead %t: %d are still held", size, readAhead, n)
+			}
+		}
+	}
+}
+
+// What a filter has read of a long body goes first, however little it is.
+func TestFirstByteReadAhead(t *testing.T) {
+	e := withBody("a" + strings.Repeat("x", replayLimit+1))
+	if _, all, err := e.ReadBody(1); all || err != nil {
+		t.Fatal(all, err)
+	}
+	if got, _ := sent(t, e); !strings.HasPrefix(got, "(flush)ax*65537") {
+		t.Errorf("the endpoint gets %s", got)
+	}
+}
+
+// A body that could not be written has no end.
+func TestBodyThatCannotBeWritten(t *testing.T) {
+	up := &noting{fails: io.ErrClosedPipe}
+	if err := withBody("hello").body.send(up); !errors.Is(err, io.ErrClosedPipe) || up.String() != "" {
+		t.Errorf("error %v after %q", err, up.String())
+	}
+}
+
+// A body that a filter fails on is not sent, and the endpoint is told.
+func TestBodyThatAFilterFailsOn(t *testing.T) {
+	e := withBody("bad")
+	e.PassBody(failer{})
+	if got, _ := sent(t, e); got != "(flush)(reset)" || e.body.broken.Load() == nil {
+		t.Errorf("the endpoint gets %s, the client %v", got, e.body.broken.Load())
+	}
+}
+
+func TestWhichBodiesCanBeSentAgain(t *testing.T) {
+	over, atWork := make(chan struct{}), make(chan struct{})
+	close(over)
+	for what, c := range map[string]struct {
+		pump                    chan struct{} // nil: there was none
+		none, complete, tooLong bool
+		want                    bool
+	}{
+		"none":                {none: true, want: true},
+		"not touched":         {want: true},
+		"there at once":       {complete: true, want: true},
+		"kept by the pump":    {pump: over, complete: true, want: true},
+		"still coming":        {pump: atWork},
+		"still being written": {pump: atWork, complete: true},
+		"broken off":          {pump: over},
+		"too long to be kept": {pump: over, complete: true, tooLong: true},
+	} {
+		b := &requestBody{none: c.none, tooLong: c.tooLong, pumped: c.pump != nil, done: c.pump}
+		if b.complete = c.complete; b.replayable() != c.want {
+			t.Errorf("%s: %t", what, !c.want)
+		}
+	}
+}
