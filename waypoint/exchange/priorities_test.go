@@ -20,3 +20,16 @@ func TestPreviousPriorities(t *testing.T) {
 		t.Error("a priority is left out that may be tried again")
 	}
 }
+
+// With update_frequency 1 each attempt leaves out all before it. Priorities from 15 on count as one.
+func TestEveryPriorityOnce(t *testing.T) {
+	p := priorities{every: 1}
+	for _, step := range []struct {
+		goes uint32
+		skip uint16 // what the next attempt leaves out
+	}{{0, 1 << 0}, {20, 1<<0 | 1<<15}} {
+		if p.add(step.goes); p.next() != step.skip {
+			t.Errorf("after priority %d it leaves out %b, want %b", step.goes, p.next(), step.skip)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package exchange
 
 import (
 	"io"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -142,6 +143,44 @@ func TestTimeouts(t *testing.T) {
 	for _, in := range []string{"", "1", "S", "123456789S", "-1S", "1x", "+1S"} {
 		if _, ok := parseGRPCTimeout(in); ok {
 			t.Errorf("%q passes for a grpc-timeout", in)
+		}
+	}
+}
+
+// For gRPC the caller's timeout takes the place of the route's. One that is missing, or none at all, is the longest that the route allows.
+func TestBoundsOfGRPCTimeouts(t *testing.T) {
+	for _, c := range []struct {
+		header     string
+		most, want time.Duration
+	}{
+		{"", 0, 0}, {"", time.Minute, time.Minute}, {"soon", time.Minute, time.Minute}, {"0S", time.Minute, time.Minute}, {"0S", 0, 0},
+		{"1n", time.Minute, 1}, {"10S", time.Minute, 10 * time.Second}, {"12345678u", 0, 12345678 * time.Microsecond},
+		{"2562047H", 0, 2562047 * time.Hour}, {"2562048H", 0, math.MaxInt64},
+	} {
+		e := &exchange{}
+		e.rec.GRPC = true
+		e.req.Fields.Append("grpc-timeout", c.header)
+		if got, _ := e.timeouts(&route.Forward{Timeout: time.Second, GRPCTimeout: true, MaxGRPCTimeout: c.most}); got != c.want {
+			t.Errorf("%q, up to %v: %v, want %v", c.header, c.most, got, c.want)
+		}
+	}
+}
+
+// A header's timeout has 31 bits, and its number of retries 32. What is greater is passed over.
+func TestGreatestNumbersInHeaders(t *testing.T) {
+	for text, want := range map[string]time.Duration{"2147483647": math.MaxInt32 * time.Millisecond, "2147483648": 0} {
+		e := &exchange{}
+		e.req.Fields.Append("x-envoy-upstream-rq-timeout-ms", text)
+		whole, _ := e.timeouts(&route.Forward{})
+		e.req.Fields.Append("x-envoy-upstream-rq-per-try-timeout-ms", text)
+		if _, perTry := e.timeouts(&route.Forward{}); whole != want || perTry != want {
+			t.Errorf("%s: %v, and %v for an attempt", text, whole, perTry)
+		}
+	}
+	for text, want := range map[string]uint32{"4294967295": math.MaxUint32, "4294967296": 3} {
+		s := &retries{}
+		if s.begin(&route.Retry{On: route.Retry5xx, Max: 3}, new(fieldsOf([]string{"x-envoy-max-retries:" + text}))); s.max != want {
+			t.Errorf("%s: %d retries", text, s.max)
 		}
 	}
 }
