@@ -91,3 +91,16 @@ func TestNotUnderWay(t *testing.T) {
 		}
 	}
 }
+
+// One that is under way is known by its generation, which the next request in its memory does not have.
+func TestUnderWayHasItsGeneration(t *testing.T) {
+	e := newExchange()
+	e.chains, e.chain, e.up, e.generation = newWorld(t), &program.Chain{}, again{}, 5
+	generation, chains, by := e.underWay()
+	if generation != 5 || chains == nil || by != e.chain {
+		t.Errorf("generation %d, chains %v, let in by %v", generation, chains, by)
+	}
+	if e.deadlines.release(); e.generation == generation {
+		t.Error("the next request has the same generation")
+	}
+}
