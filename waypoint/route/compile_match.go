@@ -176,7 +176,7 @@ func valueMatch(m *matcherv3.ValueMatcher) (valueTest, error) {
 			return ok
 		}, nil
 	case *matcherv3.ValueMatcher_PresentMatch:
-		return func(v *structpb.Value) bool { return (v.GetKind() != nil) == s.PresentMatch }, nil
+		return func(v *structpb.Value) bool { return s.PresentMatch && v.GetKind() != nil }, nil // as in Envoy, false never holds
 	case *matcherv3.ValueMatcher_BoolMatch:
 		return func(v *structpb.Value) bool {
 			b, ok := v.GetKind().(*structpb.Value_BoolValue)

@@ -127,7 +127,7 @@ type MetadataMatch struct {
 	value     valueTest
 }
 
-// valueTest is a compiled ValueMatcher. It is given nil for what is absent; only a test for absence holds then.
+// valueTest is a compiled ValueMatcher. It is given nil for what is absent; no test holds then.
 type valueTest func(*structpb.Value) bool
 
 // Match tests the value that lookup finds; nil is an absent one, and so is all if lookup is nil.
