@@ -27,6 +27,14 @@ func TestHostHasName(t *testing.T) {
 		{"example.com", "*.example.com", false},
 		{"com", "*", false},
 		{"xn--a.example.com", "xn--*.example.com", false},
+		{"xn--a.example.com", "XN--*.example.com", false},
+		{"xn-a.example.com", "xn-*.example.com", true},
+		{"ab*.example.com", "a*b*.example.com", false},
+		{"abc.example.com", "b*.example.com", false},
+		{"abc.example.com", "ab.example.com", false},
+		{"a.example.com", "*.example.org", false},
+		{"a", "*.", false},
+		{"a.", "*", false},
 		{"", "", true},
 	} {
 		if got := hostHasName(c.host, c.name); got != c.want {

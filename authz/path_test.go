@@ -65,6 +65,29 @@ func decideBy(a Action, c Clause, n int, r *Request) (allowed bool) {
 	return compiled(a, policies...).Decide(r).Allowed
 }
 
+// An index of policies about the header :path finds one by every reading of the path.
+func TestPathHeaderInAnIndex(t *testing.T) {
+	var policies []Policy
+	for _, path := range []string{"/1", "/2", "/3", "/4", "/5", "/a b"} {
+		policies = append(policies, asks(path, &Header{Name: ":path", Pattern: Exact(path)}))
+	}
+	s := compiled(Deny, policies...)
+	for _, c := range []struct {
+		request Request
+		want    string
+	}{
+		{Request{HTTP: true, Path: "/2"}, "/2"},
+		{Request{HTTP: true, Path: "/a b"}, "/a b"},
+		{Request{HTTP: true, Path: "/x", OtherPaths: []string{"/3"}}, "/3"},
+		{Request{HTTP: true, Path: "/%00"}, "/1"},
+		{Request{HTTP: true}, ""},
+	} {
+		if got := s.Decide(&c.request).Policy; got != c.want {
+			t.Errorf("%q: denied by %q, want %q", c.request.Path, got, c.want)
+		}
+	}
+}
+
 // What a listener has normalised stays as it is, whatever its rules.
 func TestNormalizedPathStays(t *testing.T) {
 	r := &Request{HTTP: true, Method: "GET", Path: "/cart/../admin", PathNormalized: true}

@@ -18,6 +18,7 @@ func TestParseSource(t *testing.T) {
 	for _, name := range []string{
 		"", "custom", "ns[a]", "ns[a]-policy[b]", "ns[a]-policy[b]-rule[]", "ns[a]-policy[b]-rule[x]", "ns[a]-policy[b]-rule[-1]",
 		"ns[a]-policy[b]-rule[+1]", "ns[a]-policy[b]-rule[01]", "ns[a]-policy[b]-rule[1]x", "istio-ext-authz-p", "xns[a]-policy[b]-rule[1]",
+		"ns[a]-policy[b]-rule[1", "ns[a]-rule[1]", "a]-policy[b]-rule[1]", "istio-ext-authzx-ns[a]-policy[b]-rule[1]", "-ns[a]-policy[b]-rule[1]",
 	} {
 		if got, ok := ParseSource(name); ok || !got.IsZero() {
 			t.Errorf("%q is read as %+v", name, got)

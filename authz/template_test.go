@@ -24,6 +24,12 @@ func TestTemplate(t *testing.T) {
 		{"/a=b/c*d", []string{"/a=b/c*d"}, []string{"/a=b/cxd"}},
 		{"/{azAZ_09}", []string{"/x"}, []string{"/"}}, // the first and the last of what a name may have
 		{"/{a}/{b=*}/{c=x/**}", []string{"/1/2/x/3/4"}, []string{"/1/2/y/3"}},
+		{"/{a}/{b}/{c}/{d}/{abcdefghijklmnop}", []string{"/1/2/3/4/5"}, []string{"/1/2/3/4"}}, // the most variables, the longest name
+		{"/{Z=*/b/*}/c", []string{"/1/b/2/c"}, []string{"/1/b/c", "/1/x/2/c"}},
+		{"/{a}.html", []string{"/a.html"}, []string{"/a", "/.html"}},
+		{"/{a=b}c", []string{"/bc"}, []string{"/b", "/b/c"}},
+		{"/a/*", []string{"/a/b"}, []string{"b", "/b/b"}},
+		{"/a/**", []string{"/a/b"}, []string{"/a/|", "/a/b|", "/a/|b"}},
 	} {
 		tmpl, err := ParseTemplate(c.template)
 		if err != nil {
@@ -50,6 +56,47 @@ func TestTemplateErrors(t *testing.T) {
 	} {
 		if tmpl, err := ParseTemplate(text); err == nil {
 			t.Errorf("%q parses as %+v", text, tmpl)
+		}
+	}
+}
+
+func TestTemplateErrorsSayWhy(t *testing.T) {
+	const name = `: want a letter, then letters, digits or _, up to 16 in all`
+	for text, want := range map[string]string{
+		"a":                        `must begin with /`,
+		"/a//b":                    `"/" is not allowed in a literal`,
+		"/a bc":                    `" " is not allowed in a literal`,
+		"/*a?b":                    `"?" is not allowed in a literal`,
+		"/{a=b|c}":                 `"|" is not allowed in a literal`,
+		"/***":                     `a literal cannot begin with *`,
+		"/*a/b":                    `only literal text may follow "a", up to the end`,
+		"/**/*":                    `a wildcard follows **`,
+		"/{a":                      `{ without }`,
+		"/{}":                      `variable name ""` + name,
+		"/{a@}":                    `variable name "a@"` + name,
+		"/{a{}":                    `variable name "a{"` + name,
+		"/{abcdefghijklmnopq}":     `variable name "abcdefghijklmnopq"` + name,
+		"/{a=}":                    `variable "a": incomplete form ""`,
+		"/{a=*/}":                  `variable "a": incomplete form "*/"`,
+		"/{a=*b}":                  `variable "a": a wildcard must be a whole segment`,
+		"/{a}/{a}":                 `variable "a" is repeated`,
+		"/{a}/{b}/{c}/{d}/{e}/{f}": `more than 5 variables`,
+	} {
+		want = `path template "` + text + `": ` + want
+		if _, err := ParseTemplate(text); err == nil || err.Error() != want {
+			t.Errorf("%v, want %s", err, want)
+		}
+	}
+}
+
+// A wildcard matches what RFC 3986 calls pchar, and no other byte.
+func TestBytesOfASegment(t *testing.T) {
+	const pchar = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._~%!$&'()*+,;=:@"
+	star := mustTemplate(t, "/*").Template
+	for c := range 256 {
+		path := string([]byte{'/', byte(c)})
+		if got := star.Match(path); got != strings.Contains(pchar, path[1:]) {
+			t.Errorf("%q: %v", path, got)
 		}
 	}
 }

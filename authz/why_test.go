@@ -1,6 +1,8 @@
 package authz
 
 import (
+	"fmt"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -85,6 +87,70 @@ func TestReasons(t *testing.T) {
 		}
 		if said := strings.Join(got, "; "); said != c.want {
 			t.Errorf("%+v of %v: %s, want %s", c.clause, c.value, said, c.want)
+		}
+	}
+}
+
+// Why looks at a policy only if all of its clauses are within what may be spent, wherever they stand.
+func TestWhySpendsClauses(t *testing.T) {
+	many := wantsAny(minParts)
+	for name, c := range map[string]struct {
+		clause  Clause
+		clauses int // with the one of the principal
+	}{
+		"one":                 {wants("a"), 2},
+		"And":                 {And{wants("a"), wants("b")}, 3},
+		"Or":                  {Or{wants("a"), wants("b")}, 3},
+		"an Or with an index": {many, minParts + 1},
+		"Not":                 {&Not{And{wants("a"), wants("b")}}, 3},
+	} {
+		s := compiled(Allow, asks("p", c.clause))
+		for _, r := range []*Request{having(), having("a", "b", "0")} {
+			d := s.Decide(r)
+			full := s.Explain(r).Policies[0]
+			if w := s.Why(r, c.clauses); w.Decision != d || w.Spent != c.clauses || w.Looked != 1 || w.Policies != 1 || !reflect.DeepEqual(w.Policy, full) {
+				t.Errorf("%s, with just enough: %+v", name, w)
+			}
+			want := Why{Decision: d, Policies: 1}
+			if d.Allowed { // the policy that decided is named all the same
+				want.Policy, want.Looked = PolicyExplanation{Policy: "p", Matched: true}, 1
+			}
+			for _, clauses := range []int{0, c.clauses - 1} {
+				if w := s.Why(r, clauses); !reflect.DeepEqual(w, want) {
+					t.Errorf("%s, with %d clauses: %+v", name, clauses, w)
+				}
+			}
+		}
+	}
+	s := compiled(Allow, asks("a", wants("a")), asks("b", many), asks("c", wants("c")))
+	if w := s.Why(having(), 6); w.Looked != 1 || w.Spent != 2 {
+		t.Errorf("it goes on after a policy that is too large: %+v", w)
+	}
+	if w := s.Why(having(), minParts+2); w.Looked != 1 {
+		t.Errorf("what is spent on one policy is left for the next: %+v", w)
+	}
+	if w := (*PolicySet)(nil).Why(having(), 1); !reflect.DeepEqual(w, Why{Decision: Decision{Allowed: true}}) {
+		t.Errorf("of a nil set: %+v", w)
+	}
+}
+
+// Why quotes three alternatives, or four rather than "1 more". An explanation has all.
+func TestWhyQuotesFewAlternatives(t *testing.T) {
+	for n, want := range map[int]string{
+		2: `"0" or "1"`,
+		4: `"0" or "1" or "2" or "3"`,
+		5: `"0" or "1" or "2" or 2 more`,
+	} {
+		var methods Or
+		for i := range n {
+			methods = append(methods, &Header{Name: ":method", Pattern: Exact(fmt.Sprint(i))})
+		}
+		s := compiled(Allow, asks("p", methods))
+		if got := s.Why(having(), 100).Policy.Reasons[0].Wanted; got != want {
+			t.Errorf("Why: %s, want %s", got, want)
+		}
+		if got := s.Explain(having()).Policies[0].Reasons[0].Wanted; strings.Count(got, `"`) != 2*n {
+			t.Errorf("Explain: %s, want all %d", got, n)
 		}
 	}
 }

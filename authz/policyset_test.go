@@ -1,0 +1,188 @@
+package authz
+
+import (
+	"net/netip"
+	"reflect"
+	"slices"
+	"testing"
+)
+
+// What each action says of a request that matches and of one that does not. Decisions lists the same.
+func TestDecisions(t *testing.T) {
+	const name = "a b\tc"
+	for _, c := range []struct {
+		action            Action
+		match, miss       Decision
+		matchIs, missedIs string
+	}{
+		{
+			Allow, Decision{Allowed: true, Policy: name}, Decision{Details: "rbac_access_denied_matched_policy[none]"},
+			"allowed by " + name, "denied: no policy allows it",
+		},
+		{
+			Deny, Decision{Action: Deny, Policy: name, Details: "rbac_access_denied_matched_policy[a_b_c]"}, Decision{Allowed: true, Action: Deny},
+			"denied by " + name, "allowed: no policy denies it",
+		},
+		{
+			Log, Decision{Allowed: true, Action: Log, Policy: name}, Decision{Allowed: true, Action: Log},
+			"allowed, and " + name + " marks it", "allowed: no policy denies it",
+		},
+	} {
+		s := compiled(c.action, asks(name, wants("a")))
+		if d := s.Decide(having("a")); d != c.match || d.String() != c.matchIs {
+			t.Errorf("%v, a match: %#v, %s", c.action, d, d)
+		}
+		if d := s.Decide(having()); d != c.miss || d.String() != c.missedIs {
+			t.Errorf("%v, no match: %#v, %s", c.action, d, d)
+		}
+		if all := slices.Collect(s.Decisions()); !slices.Equal(all, []Decision{c.match, c.miss}) || s.Action() != c.action || s.Len() != 1 {
+			t.Errorf("%v: %d policies of %v decide %v", c.action, s.Len(), s.Action(), all)
+		}
+		for d := range s.Decisions() {
+			if d != c.match {
+				t.Errorf("%v: the first is %v", c.action, d)
+			}
+			break
+		}
+	}
+	if all := slices.Collect((*PolicySet)(nil).Decisions()); all != nil {
+		t.Errorf("a nil set decides %v", all)
+	}
+}
+
+// Compile goes by the bytes of the names, CompileOrdered by the order given.
+func TestOrderOfPolicies(t *testing.T) {
+	if d := compiled(Allow, asks("rule[2]", Always{}), asks("rule[10]", Always{})).Decide(having()); d.Policy != "rule[10]" {
+		t.Errorf("Compile: %v", d)
+	}
+	s, err := CompileOrdered([]Rule{{Deny, asks("z", wants("a"))}, {Allow, asks("z", wants("b"))}, {Deny, asks("a", wants("b"))}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for want, headers := range map[string]mapHeaders{
+		"denied by z":                 {"a": {"0", "1"}, "b": {"1"}}, // a denial need only possibly match
+		"allowed by z":                {"b": {"1"}},
+		"denied by a":                 {"b": {"0", "1"}},
+		"denied: no policy allows it": {},
+	} {
+		if got := s.Decide(&Request{HTTP: true, Headers: headers}).String(); got != want {
+			t.Errorf("%v: %s, want %s", headers, got, want)
+		}
+	}
+}
+
+// A verdict has the first provider that is asked, the audit and both dry runs beside the decision.
+func TestVerdictOfAChain(t *testing.T) {
+	set := func(a Action, name string) *PolicySet { return compiled(a, asks(name, wants("a"))) }
+	chain := Chain{
+		{Shadow: set(Deny, "opa"), Provider: "opa"}, {Shadow: set(Deny, "login"), Provider: "login"},
+		{Enforced: set(Log, "audit")},
+		{Shadow: set(Deny, "dry deny")}, {Shadow: set(Allow, "dry allow"), Enforced: set(Allow, "allow")},
+		{Shadow: set(Log, "dry audit")},
+	}.Current()
+	names := func(v Verdict) (all [4]string) {
+		for i, d := range []*Decision{v.Custom, v.Audit, v.DryRunDeny, v.DryRunAllow} {
+			if d != nil {
+				all[i] = d.String()
+			}
+		}
+		return all
+	}
+	v := chain.Decide(having("a"))
+	if names(v) != [4]string{"denied by opa", "allowed, and audit marks it", "denied by dry deny", "allowed by dry allow"} ||
+		v.Stage != 4 || v.String() != "allowed by allow; if the extension provider agrees, which opa asks" {
+		t.Errorf("all match: %v, stage %d, %q", v, v.Stage, names(v))
+	}
+	v = chain.Decide(having())
+	if names(v) != [4]string{2: "allowed: no policy denies it", 3: "denied: no policy allows it"} || v.Stage != 4 || v.Allowed {
+		t.Errorf("none matches: %v, stage %d, %q", v, v.Stage, names(v))
+	}
+	if v = Chain(nil).Decide(having()); v != (Verdict{Decision: Decision{Allowed: true}, Stage: -1}) {
+		t.Errorf("no stages: %#v", v)
+	}
+}
+
+// Other packages can make clauses and tests of their own by embedding.
+type (
+	foreignClause struct{ Always }
+	foreignTest   struct{ ValueNull }
+)
+
+// A clause that makes no sense is refused wherever it stands.
+func TestClausesThatAreRefused(t *testing.T) {
+	const (
+		text        = "text of an address or port that is not known"
+		certificate = "certificate: unknown names, or a host that is not compared with each DNS name"
+	)
+	for _, c := range []struct {
+		clause Clause
+		want   string
+	}{
+		{foreignClause{}, "unknown clause authz.foreignClause"},
+		{&Header{Name: "X-A", Test: HeaderInRange + 1}, `header "X-A": no name, or unknown test`},
+		{&IP{DestinationIP + 1, netip.MustParsePrefix("10.0.0.0/8")}, "invalid address range"},
+		{&AddressText{Of: DestinationIP + 1}, text},
+		{&AddressText{Of: SourceIP, Port: true}, text},
+		{&Certificate{Names: Subject + 1}, certificate},
+		{&Certificate{Names: URINames, Host: "a"}, certificate},
+		{&Certificate{Names: DNSNames, Host: "a", Joined: true}, certificate},
+		{claimIs(ValueAnyOf{ValueNull{}, nil}), "metadata: no test"},
+		{claimIs(foreignTest{}), "metadata: unknown test authz.foreignTest"},
+	} {
+		want := `policy "p": permissions: ` + c.want
+		for _, clause := range []Clause{c.clause, And{Always{}, c.clause}, Or{Always{}, c.clause}, &Not{c.clause}} {
+			if _, err := Compile(Allow, []Policy{asks("p", clause)}); err == nil || err.Error() != want {
+				t.Errorf("Compile: %v, want %s", err, want)
+			}
+			if _, err := CompileOrdered([]Rule{{Allow, asks("p", clause)}}); err == nil || err.Error() != want {
+				t.Errorf("CompileOrdered: %v, want %s", err, want)
+			}
+		}
+	}
+	if _, err := CompileOrdered([]Rule{{Log + 1, asks("p")}}); err == nil || err.Error() != `policy "p": unknown action 3` {
+		t.Errorf("an unknown action: %v", err)
+	}
+}
+
+// If such a clause came to the evaluator all the same, it would allow nothing and deny all.
+func TestWhatIsNotUnderstood(t *testing.T) {
+	e := evaluationOf(having())
+	for _, c := range []Clause{foreignClause{}, claimIs(foreignTest{})} {
+		if e.holds(c, certainly) || !e.holds(c, possibly) {
+			t.Errorf("%T: certainly %v, possibly %v", c, e.holds(c, certainly), e.holds(c, possibly))
+		}
+	}
+}
+
+// Nesting that says nothing goes.
+func TestSimplify(t *testing.T) {
+	a, b, always := &Path{Exact("/a")}, &Path{Exact("/b")}, Always{}
+	for _, c := range []struct{ written, want Clause }{
+		{Or{And{Or{a}}}, a},
+		{And{}, always},
+		{And{always, always}, always},
+		{And{always, a}, a},
+		{And{a, always, b}, And{a, b}},
+		{Or{}, Or{}},
+		{Or{a, always}, always},
+		{Or{a, And{b}}, Or{a, b}},
+		{&Not{And{a}}, &Not{a}},
+	} {
+		if got, err := simplify(c.written); err != nil || !reflect.DeepEqual(got, c.want) {
+			t.Errorf("%#v: %#v, %v", c.written, got, err)
+		}
+	}
+}
+
+// A set has copies of what its clauses point to as well.
+func TestCompileCopiesDeeply(t *testing.T) {
+	name, text := Exact("a"), &ValueString{Exact("a")}
+	ranges, claim := []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}, claimIs(ValueAnyOf{text})
+	s := compiled(Allow, asks("p", &Authenticated{&name}, &FilterStateIP{Key: "k", Ranges: ranges}, claim))
+	name, text.Pattern, ranges[0], claim.Path[0] = Exact("b"), Exact("b"), netip.Prefix{}, "other"
+	r := claimed("a")
+	r.Peer, r.FilterState = &Peer{Subject: "a"}, mapState{"k": "10.0.0.1"}
+	if x := s.Explain(&r); !x.Decision.Allowed {
+		t.Error(x)
+	}
+}
