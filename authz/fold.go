@@ -161,20 +161,29 @@ func classLen(s string) int {
 	if strings.HasPrefix(s[n:], "^") {
 		n++
 	}
-	if strings.HasPrefix(s[n:], "]") { // the first is a character
-		n++
-	}
-	for s[n] != ']' {
+	for first := true; first || s[n] != ']'; first = false { // the first is a character
 		switch {
-		case s[n] == '\\':
-			n += escapeLen(s[n:])
 		case strings.HasPrefix(s[n:], "[:") && strings.Contains(s[n+2:], ":]"):
 			n += 2 + strings.Index(s[n+2:], ":]") + 2
+		case s[n] == '\\' && strings.IndexByte("dDsSwWpP", s[n+1]) >= 0: // a class, which begins no range
+			n += escapeLen(s[n:])
 		default:
-			n++
+			n += characterLen(s[n:])
+			if s[n] == '-' && s[n+1] != ']' { // the end of a range is a character, even "[" before a colon
+				n += 1 + characterLen(s[n+1:])
+			}
 		}
 	}
 	return n + 1
+}
+
+// characterLen is the length of the character, escaped or not, that s begins with.
+func characterLen(s string) int {
+	if s[0] == '\\' {
+		return escapeLen(s)
+	}
+	_, n := utf8.DecodeRuneInString(s)
+	return n
 }
 
 // foldedClass is the class of all bytes that a character or a class matches under (?i). Among ASCII Go's folding is RE2's.

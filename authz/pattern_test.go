@@ -130,6 +130,7 @@ func FuzzWithoutFolding(f *testing.F) {
 	for _, expr := range []string{
 		"(?i)abc", "a(?i)b|c", "(a(?i:b(?-i)c)d)e", `(?i)\Qa.b\Ec+`, `(?i)[]a-]`, "(?i)[^]a]", `(?i)[a\]b]`, "(?i)[[:upper:]x]", "(?i)[[:^upper:]]",
 		`(?i)\x41\x{42}\103`, `(?i)\pL\p{Lu}\P{^Lu}`, "(?P<name>(?i)k)s", "(?i)a{1,2}b*?", `(?i)\bA\z`, "(?i)é", "(?i)[k-s]", `(?i)\d\W`, "(?si)a.",
+		"[+-[:a:]", "(?i)[+-[:a:]]", `(?i)[\d-[:alpha:]]`,
 	} {
 		f.Add(expr, "aBc")
 	}

@@ -1,0 +1,156 @@
+package authz
+
+import (
+	"strings"
+	"testing"
+)
+
+// An expression means the same whether it runs as globs or as an automaton.
+func TestRegexMatches(t *testing.T) {
+	for _, c := range []struct {
+		expr    string
+		yes, no []string
+	}{
+		{"a.*.*b", []string{"ab", "axb"}, []string{"a", "abx"}},
+		{"a.+.+b", []string{"axxb"}, []string{"axb"}},
+		{"a.+b.+c.*d", []string{"axbxcd", "abbccdd"}, []string{"a", "ab", "axb", "abxcd", "axbcd", "axbxd"}},
+		{".*ab.*ba", []string{"abba"}, []string{"aba", "ba"}},
+		{"(.+)(.*)a(.+)", []string{"xax"}, []string{"ax", "xa"}},
+		{"a*", []string{"", "aa"}, []string{"b"}},
+		{`a\.b`, []string{"a.b"}, []string{"axb"}},
+		{"a\nb", []string{"a\nb"}, []string{"ab"}},
+		{".*", []string{""}, []string{"\n", "\na", "a\n"}},
+		{"(x[ab])?c", []string{"c", "xac"}, []string{"xc"}},
+		{"ab|c[de]f", []string{"ab", "cdf"}, []string{"cf"}},
+		{"ab|cd|ef|gh|ij|kl|mn|op|qr", []string{"ab", "qr"}, []string{"", "abcd"}},
+		{`[\x80a]`, []string{"\x80"}, []string{"\x81"}},
+		{"\x80", []string{"\x80"}, []string{"\xc2\x80"}},
+		{`(?i)[^\x00-\xff]|a`, []string{"A"}, []string{"", "\x00", "\xff"}},
+		// A range may end with a bracket, which then begins no named class.
+		{`[+-[:a:]`, []string{"+", "[", "a"}, []string{"b"}},
+		{`(?i)[Z-[:a:]]`, []string{"z]", "A]"}, []string{"z", "b]"}},
+		// None of these is an escape for more than a byte.
+		{`\x{ff}`, []string{"\xff"}, []string{"ÿ"}},
+		{`\a100}`, []string{"\a100}"}, []string{""}},
+		{`\Q\x{100}`, []string{`\x{100}`}, []string{""}},
+		{`\Qa\Ex{100}`, []string{"a" + strings.Repeat("x", 100)}, []string{"ax"}},
+	} {
+		p := mustRegex(t, c.expr)
+		for _, v := range c.yes {
+			if !p.Match(v) {
+				t.Errorf("%q does not match %q", c.expr, v)
+			}
+		}
+		for _, v := range c.no {
+			if p.Match(v) {
+				t.Errorf("%q matches %q", c.expr, v)
+			}
+		}
+	}
+}
+
+func TestRegexErrorsSayWhy(t *testing.T) {
+	const wide = `\x{100}: there is no such character: an expression reads bytes`
+	for expr, want := range map[string]string{
+		`\x{100}`:                  wide,
+		`\d\x{100}`:                wide,
+		`\\\x{100}`:                wide,
+		`\x{41}\x{100}`:            wide,
+		`\Q\E\x{100}`:              wide,
+		`a\Qb\\E\x{100}`:           wide,
+		`\x{100`:                   "error parsing regexp: invalid escape sequence: `\\x{100`",
+		`a\`:                       "error parsing regexp: trailing backslash at end of expression: ``",
+		"(a":                       "error parsing regexp: missing closing ): `(a`",
+		strings.Repeat("a", 16385): "regular expression of 16385 bytes: the limit is 16384",
+	} {
+		if _, err := Regex(expr); err == nil || err.Error() != want {
+			t.Errorf("%.20q: %v, want %s", expr, err, want)
+		}
+	}
+}
+
+// The longest expression compiles. About a host it has no room for (?i), and is taken as it is.
+func TestLongestRegex(t *testing.T) {
+	host := strings.Repeat("a", maxRegexLength)
+	clause := &Header{Name: "host", Pattern: mustRegex(t, host)}
+	if decideBy(Deny, clause, 1, &Request{HTTP: true, Authority: host}) || !decideBy(Deny, clause, 1, &Request{HTTP: true}) {
+		t.Error("it does not deny its host alone")
+	}
+}
+
+// Up to eight alternatives run as globs, however they come about.
+func TestNumberOfGlobs(t *testing.T) {
+	const seven = "ab|cd|ef|gh|ij|kl|mn"
+	for expr, want := range map[string]int{
+		seven + "|op":            8,
+		seven + "|op|qr":         0,
+		"(" + seven + ")?":       8,
+		"(" + seven + "|op)?":    0,
+		"(ab|cd)(ef|gh)(ij|kl)":  8,
+		"(ab|cd|ef)(gh|ij|kl)":   0,
+		"spiffe://td/ns/shop/.*": 1,
+	} {
+		if got := len(mustRegex(t, expr).regex.globs); got != want {
+			t.Errorf("%s: %d globs, want %d", expr, got, want)
+		}
+	}
+}
+
+// (?i) holds to the end of its group, and for letters and classes alone.
+func TestScopeOfFolding(t *testing.T) {
+	for expr, want := range map[string]string{
+		`(?s)\Qa.\E`:          `(?s)\Qa.\E`,
+		"(?i)@azAZ`{é":        "(?)@[aA][zZ][Aa][Zz]`{é",
+		`(?i)\Aa\b\B\z`:       `(?)\A[aA]\b\B\z`,
+		`(?i)\Q(a[\Eb`:        `(?)\([aA]\[[bB]`,
+		`(?i:a)\Qb\E[c]\x64`:  `(?:[aA])b[c]\x64`,
+		"(?i)(a(?-i)b)c":      "(?)([aA](?)b)[cC]",
+		"((?i)(a)b)c":         "((?)([aA])[bB])c",
+		"(?i:(?P<n>a)b)c":     "(?:(?P<n>[aA])[bB])c",
+		"(?i)(?<n>(?-i)a)b":   "(?)(?<n>(?)a)[bB]",
+		"(?i:(?s)a)b":         "(?:(?s)[aA])b",
+		"(?i)(?:a)(?-i:b)c":   "(?)(?:[aA])(?:b)[cC]",
+		"(?i)(?s-im:a)(is)":   "(?)(?s-m:a)([iI][sS])",
+		`(?i)\x41b`:           `(?)[\x{41}-\x{41}\x{61}-\x{61}][bB]`,
+		`(?i)\d`:              `(?)[\x{30}-\x{39}]`,
+		`(?i)\xff`:            `(?)[\x{ff}-\x{ff}]`,
+		`(?i)[^a]`:            `(?)[\x{0}-\x{40}\x{42}-\x{60}\x{62}-\x{ff}]`,
+		`(?i)[^\x{0}-\x{ff}]`: `(?)[^\x{0}-\x{10ffff}]`,
+	} {
+		if got, err := withoutFolding(expr); err != nil || got != want {
+			t.Errorf("%s: %s, %v; want %s", expr, got, err, want)
+		}
+	}
+}
+
+// Where an escape or a class ends, as regexp/syntax reads it. In each row a space stands at that place.
+func TestPiecesOfExpressions(t *testing.T) {
+	for _, row := range []string{
+		`\. a`, `\d {2}`, `\é a`, `\/ 0`, `\x41 1`, `\x{41} {2}`, `\pL u`, `\PL u`, `\p{Lu} a`, `\P{Lu} a`,
+		`\0 `, `\0 8`, `\0 /`, `\01 `, `\007 7`, `\700 0`, `\177 0`,
+		`[a] ]`, `[^a] ]`, `[^^] ]`, `[]] ]`, `[]a] ]`, `[^]] ]`, `[a\]b] ]`, `[\\] ]`, `[é] ]`,
+		`[[:alpha:]] ]`, `[[:alpha:][:digit:]x] ]`, `[[:a] b`, `[[:] a`, `[[a] :]`, `[a:] :]`,
+		`[a-] ]`, `[-a] ]`, `[a-z] ]`, `[+-\]] ]`, `[+-[:a:] ]`, `[\t-[:a:] ]`, `[]-a] ]`,
+		`[a-z-[:alpha:]] ]`, `[a-é-[:alpha:]] ]`, `[\d-[:alpha:]] ]`, `[\pL-[:alpha:]] ]`, `[[:digit:]-[:alpha:]] ]`, `[ad-[:a:] ]`,
+	} {
+		piece, rest, _ := strings.Cut(row, " ")
+		length := classLen
+		if piece[0] == '\\' {
+			length = escapeLen
+		}
+		if got := length(piece + rest); got != len(piece) {
+			t.Errorf("%s%s: the first piece has %d bytes, want %s", piece, rest, got, piece)
+		}
+	}
+}
+
+// Letters are A to Z: their neighbours in ASCII have no other case.
+func TestLettersWithoutCase(t *testing.T) {
+	for text, want := range map[[2]string]bool{{"AZ", "az"}: true, {"az", "AZ"}: true, {"@", "`"}: false, {"[", "{"}: false} {
+		for _, p := range []Pattern{Exact(text[0]), Prefix(text[0]), Suffix(text[0]), Contains(text[0])} {
+			if p = p.IgnoreCase(); p.Match(text[1]) != want {
+				t.Errorf("%s on %q: %v", &p, text[1], !want)
+			}
+		}
+	}
+}
