@@ -81,6 +81,24 @@ func TestKeepHostCase(t *testing.T) {
 	(*PolicySet)(nil).KeepHostCase() // enforces nothing
 }
 
+// That holds wherever the clause stands in a policy.
+func TestKeepHostCaseInAllClauses(t *testing.T) {
+	admin, get := &Header{Name: ":authority", Pattern: Exact("admin.example")}, &Header{Name: ":method", Pattern: Exact("GET")}
+	long := Or{admin}
+	for i := range minParts {
+		long = append(long, &Header{Name: ":authority", Pattern: Exact(fmt.Sprint(i, ".example"))})
+	}
+	for name, clause := range map[string]Clause{"And": And{get, admin}, "Or": long[:2], "an Or with an index": long, "Not": &Not{&Not{admin}}} {
+		s := compiled(Deny, asks("p", clause))
+		s.KeepHostCase()
+		for host, want := range map[string]bool{"admin.example": false, "ADMIN.example": true} {
+			if got := s.Decide(&Request{HTTP: true, Method: "GET", Authority: host}).Allowed; got != want {
+				t.Errorf("in %s: %s is allowed: %v", name, host, got)
+			}
+		}
+	}
+}
+
 // A client that did not have to show an identity may be anybody: what excludes some identities lets it in no more than what asks for one.
 func TestPeerUnknown(t *testing.T) {
 	evil := &FilterStateIs{PeerPrincipal, Prefix("spiffe://cluster.local/ns/evil/")}
