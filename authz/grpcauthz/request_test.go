@@ -54,7 +54,7 @@ func TestCallAsPoliciesSeeIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	client := netip.MustParseAddr("10.0.0.1")
-	if !r.HTTP || r.Method != "POST" || r.Scheme != "https" || r.Path != method || r.Authority != "shop.example:443" || r.ServerName != "shop.example" ||
+	if !r.HTTP || r.Method != "POST" || r.Scheme != "https" || r.Path != method || !r.PathNormalized || r.Authority != "shop.example:443" || r.ServerName != "shop.example" ||
 		r.SourceIP != client || r.DirectRemoteIP != client || r.RemoteIP != client || r.Destination != netip.MustParseAddrPort("10.0.0.2:443") {
 		t.Errorf("%+v", r)
 	}
@@ -66,7 +66,7 @@ func TestCallAsPoliciesSeeIt(t *testing.T) {
 			t.Errorf("line %d of x-team: %q %t", i, got, ok)
 		}
 	}
-	if got, _ := r.Headers.Header("x-bin", 0); got != base64.RawStdEncoding.EncodeToString([]byte("\x00\xff")) {
+	if got, ok := r.Headers.Header("x-bin", 0); !ok || got != base64.RawStdEncoding.EncodeToString([]byte("\x00\xff")) {
 		t.Errorf("x-bin: %q", got)
 	}
 	if r.Metadata == nil {
@@ -89,8 +89,8 @@ func TestCallAsPoliciesSeeIt(t *testing.T) {
 
 // gRPC takes a method without its slash for the same one, and a rule about the path would not.
 func TestMethodWithoutASlash(t *testing.T) {
-	if r, err := (grpcauthz.Options{}).Request(from(tcp(nil)), method[1:]); err == nil {
-		t.Errorf("%+v", r)
+	if r, err := (grpcauthz.Options{}).Request(from(tcp(nil)), method[1:]); err == nil || err.Error() != "the method does not begin with a slash" {
+		t.Errorf("%+v, %v", r, err)
 	}
 }
 
@@ -163,6 +163,26 @@ func TestWhatTheLogSaysOfACall(t *testing.T) {
 			if !strings.Contains(log.String(), want) {
 				t.Errorf("%s, want %s", log.String(), want)
 			}
+		}
+	}
+}
+
+// The log does not point to Options.Identity where that is not what is missing.
+func TestNoHintWithoutCause(t *testing.T) {
+	unverified := &tls.ConnectionState{PeerCertificates: []*x509.Certificate{{}}}
+	for what, c := range map[string]struct {
+		o     grpcauthz.Options
+		state *tls.ConnectionState
+	}{
+		"no TLS":         {},
+		"no certificate": {state: &tls.ConnectionState{}},
+		"it is set":      {grpcauthz.Options{Identity: func(context.Context) (string, error) { return web, nil }}, unverified},
+	} {
+		var log bytes.Buffer
+		c.o.Log = slog.New(slog.NewTextHandler(&log, nil))
+		_, err := c.o.UnaryServerInterceptor(policy(t, `{}`))(from(tcp(c.state)), nil, &grpc.UnaryServerInfo{FullMethod: method}, nil)
+		if status.Code(err) != codes.PermissionDenied || strings.Contains(log.String(), "Options.Identity") {
+			t.Errorf("%s: %v; log %s", what, err, log.String())
 		}
 	}
 }

@@ -8,6 +8,8 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"path"
+	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -38,6 +40,9 @@ func TestDenyInEveryReading(t *testing.T) {
 		{"/a;b", "/a;b /a%3Bb"},
 		{"/admin", "/admin /admin/ //admin /%61dmin /x/../admin /x%2F..%2Fadmin /x/..%5Cadmin /%2561dmin /x/%252e%252e/admin /admin%3Fx /admin%23x /admin%2F"},
 		{"/100%/admin", "/100%25/admin /100%25/%2561dmin"}, // what is decoded twice has a "%" that begins nothing
+		{"/100%/admin", "/100%25/admi%256e"},
+		{"/a b/", "/a%20b/"},
+		{"/", "// /%3Fx"},
 		{"*.key", "/x.key /x.key/ /x%2Ekey /x.key%3F"},
 	} {
 		deny := policies(t, fmt.Sprintf(`DENY: {to: [{operation: {paths: [%q]}}]}`, c.denied))
@@ -72,12 +77,42 @@ func TestAllowInEveryReading(t *testing.T) {
 		{"/pub/*", "/pub/%252e%252e%252fadmin", 403},
 		{"*.css", "/admin%3F.css", 403},
 		{"/pub/*", "/pub/%2500", 400},
+		{"/pub/*", "/pub/" + strings.Repeat("a", 8<<10-6) + "/", 200}, // the longest path with several readings
+		{"/pub/*", "/pub/" + strings.Repeat("a", 8<<10-5) + "/", 400},
 		{"/pub/*", "/pub/" + strings.Repeat("a/", 4<<10), 400},
 		{"/pub/*", "/pub/" + strings.Repeat("a", 16<<10), 200},
 	} {
 		if got, body := ask(t, httpauthz.Options{}, policies(t, fmt.Sprintf(`ALLOW: {to: [{operation: {paths: [%q]}}]}`, c.allowed)), c.target); got != c.want {
 			t.Errorf("ALLOW of %s: %.40s gets %d %.60s, want %d", c.allowed, c.target, got, body, c.want)
 		}
+	}
+}
+
+// The other paths of a request are its readings in every spelling, each once.
+func TestSpellings(t *testing.T) {
+	for target, want := range map[string][]string{
+		"/":             nil,
+		"/azAZ09-._~":   nil,
+		"/azAZ09-._~/":  {"/azAZ09-._~"},
+		"/%7c":          {"/|", "/%7C"},
+		"/!:%5B":        {"/!:[", "/%21%3A%5B", "/%21%3a%5b", "/!:%5b"},
+		"/%25/%2561":    {"/%/%61", "/%/a", "/%25/a"},
+		"/%25%2561%256": {"/%%61%6", "/%a%6", "/%25a%256"},
+	} {
+		r, err := httpauthz.Options{}.Request(httptest.NewRequest(http.MethodGet, target, nil))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !slices.Equal(slices.Sorted(slices.Values(r.OtherPaths)), slices.Sorted(slices.Values(want))) {
+			t.Errorf("%s: %q, want %q", target, r.OtherPaths, want)
+		}
+	}
+}
+
+// A client whose request has no certain meaning is told no more than the status.
+func TestTextOfABadRequest(t *testing.T) {
+	if code, body := ask(t, httpauthz.Options{}, policies(t, `ALLOW: {}`), "/%00"); code != http.StatusBadRequest || body != "Bad Request\n" {
+		t.Errorf("%d %q", code, body)
 	}
 }
 
@@ -158,5 +193,30 @@ func TestRequestIsNotChanged(t *testing.T) {
 	}
 	if r.Header.Get("Upgrade") != "h2c" || r.URL.Path != "/a/../b" {
 		t.Errorf("%v %s", r.Header, r.URL)
+	}
+}
+
+// The next handler gets the request itself where nothing has to change, and else a copy without what policy has not seen.
+func TestWhatTheHandlerGets(t *testing.T) {
+	var got *http.Request
+	guarded := httpauthz.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r }), policies(t, `ALLOW: {}`))
+	for _, c := range []struct {
+		what         string
+		url          url.URL
+		sent, header http.Header
+		same         bool
+	}{
+		{what: "a plain request", url: url.URL{Path: "/a"}, same: true},
+		{"a WebSocket", url.URL{Path: "/a"}, http.Header{"Upgrade": {"websocket"}}, http.Header{"Upgrade": {"websocket"}}, true},
+		{what: "a host in the target", url: url.URL{Host: "other", Path: "/a"}},
+		{what: "a scheme in the target", url: url.URL{Scheme: "https", Path: "/a"}},
+		{"an offer of h2c", url.URL{Path: "/a"}, http.Header{"Upgrade": {"h2c"}, "Http2-Settings": {"AA"}, "X-A": {"a"}}, http.Header{"X-A": {"a"}}, false},
+	} {
+		r := httptest.NewRequest(http.MethodGet, "/a", nil)
+		r.URL, r.Header, got = &c.url, c.sent, nil
+		guarded.ServeHTTP(httptest.NewRecorder(), r)
+		if got == nil || (got == r) != c.same || got.URL.String() != "/a" || !reflect.DeepEqual(got.Header, c.header) {
+			t.Errorf("%s: the same request: %t; %+v", c.what, got == r, got)
+		}
 	}
 }

@@ -2,6 +2,7 @@ package httpauthz_test
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"net"
 	"net/http"
@@ -37,6 +38,7 @@ func TestTargets(t *testing.T) {
 		{url: &url.URL{Path: "/a", RawQuery: "b#c"}, err: "has a fragment"},
 		{url: &url.URL{Path: "/a\x00"}, err: `the path "/a%00" holds a NUL`},
 		{url: &url.URL{Path: "/" + strings.Repeat("ä", 5000)}, err: "more than"},
+		{url: &url.URL{Path: "/a/../b", RawQuery: "\n"}, err: `the path "/b" cannot be read`},
 	} {
 		r := httptest.NewRequest("GET", "/", nil)
 		if c.method != "" {
@@ -55,7 +57,7 @@ func TestTargets(t *testing.T) {
 			}
 			continue
 		}
-		if err != nil || got.Path != c.path {
+		if err != nil || got.Path != c.path || !got.PathNormalized {
 			t.Errorf("%s %s%v: %+v, %v", r.Method, c.target, c.url, got, err)
 		}
 	}
@@ -76,6 +78,20 @@ func TestHosts(t *testing.T) {
 		r.Host, r.Header["Host"] = c.host, c.header
 		if got, err := (httpauthz.Options{}).Request(r); (err == nil) != c.good || err == nil && got.Authority != c.host {
 			t.Errorf("%q %q: %v", c.host, c.header, err)
+		}
+	}
+}
+
+// Scheme and server name are those of the connection.
+func TestSchemeAndServerName(t *testing.T) {
+	for _, c := range []struct {
+		state        *tls.ConnectionState
+		scheme, name string
+	}{{nil, "http", ""}, {&tls.ConnectionState{ServerName: "Shop.Example"}, "https", "shop.example"}} {
+		r := httptest.NewRequest(http.MethodGet, "/", nil)
+		r.TLS = c.state
+		if got, err := (httpauthz.Options{}).Request(r); err != nil || got.Scheme != c.scheme || got.ServerName != c.name {
+			t.Errorf("%s: %+v, %v", c.scheme, got, err)
 		}
 	}
 }
@@ -107,6 +123,9 @@ func TestAddresses(t *testing.T) {
 		got, err := httpauthz.Options{Port: c.port, TrustedProxies: []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}}.Request(r)
 		if err != nil {
 			t.Fatal(err)
+		}
+		if c.connected == "" && got.Destination.Port() != 0 {
+			t.Errorf("%s: port %d of an address that is not known", c.what, got.Destination.Port())
 		}
 		text := func(valid bool, s string) string {
 			if !valid {
