@@ -45,3 +45,18 @@ func TestKeptMemoryIsClean(t *testing.T) {
 		}
 	}
 }
+
+// Room that an outsized request needed is left to the collector, not cleared for the next one.
+func TestOutsizedMemoryIsNotKept(t *testing.T) {
+	for _, room := range []int{maxKept, maxKept + 1} {
+		var pool sync.Pool
+		c, values, joined := &cache{many: make([]string, 1, room)}, &lines{values: make([]string, 1, room)}, &lines{joined: make([]byte, 1, room)}
+		c.release(&pool)
+		values.release(&pool)
+		joined.release(&pool)
+		want := room == maxKept
+		if kept := [3]bool{len(c.many) == 0, len(values.values) == 0, len(joined.joined) == 0}; kept != [3]bool{want, want, want} {
+			t.Errorf("with room for %d: cache, lines and joined lines are kept: %v", room, kept)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package authz
 
 import (
+	"reflect"
 	"strings"
 	"testing"
 )
@@ -96,6 +97,29 @@ func TestNumberOfGlobs(t *testing.T) {
 	}
 }
 
+// Gaps that meet are one, and so are literals. Literals with one .* between each two are read without parsing.
+func TestShapesOfGlobs(t *testing.T) {
+	for _, c := range []struct {
+		expr  string
+		want  glob
+		plain bool
+	}{
+		{".*", glob{[]string{"", ""}, []int{0}}, true},
+		{".*/ns/shop/.*", glob{[]string{"", "/ns/shop/", ""}, []int{0, 0}}, true},
+		{"a.*b.*c", glob{[]string{"a", "b", "c"}, []int{0, 0}}, true},
+		{"a.*.*b", glob{[]string{"a", "b"}, []int{0}}, false},
+		{"a.+(.*).+(b)c", glob{[]string{"a", "bc"}, []int{2}}, false},
+	} {
+		got, ok := globsOf(c.expr)
+		if _, plain := plainGlob(c.expr); !ok || plain != c.plain || !reflect.DeepEqual(got, []glob{c.want}) {
+			t.Errorf("%s: %v, %v; without parsing: %v", c.expr, got, ok, plain)
+		}
+	}
+	if got, ok := globsOf("(a"); ok {
+		t.Errorf("what is no expression is read as %v", got)
+	}
+}
+
 // (?i) holds to the end of its group, and for letters and classes alone.
 func TestScopeOfFolding(t *testing.T) {
 	for expr, want := range map[string]string{
@@ -129,7 +153,7 @@ func TestPiecesOfExpressions(t *testing.T) {
 		`\. a`, `\d {2}`, `\é a`, `\/ 0`, `\x41 1`, `\x{41} {2}`, `\pL u`, `\PL u`, `\p{Lu} a`, `\P{Lu} a`,
 		`\0 `, `\0 8`, `\0 /`, `\01 `, `\007 7`, `\700 0`, `\177 0`,
 		`[a] ]`, `[^a] ]`, `[^^] ]`, `[]] ]`, `[]a] ]`, `[^]] ]`, `[a\]b] ]`, `[\\] ]`, `[é] ]`,
-		`[[:alpha:]] ]`, `[[:alpha:][:digit:]x] ]`, `[[:a] b`, `[[:] a`, `[[a] :]`, `[a:] :]`,
+		`[[:alpha:]] ]`, `[[:alpha:][:digit:]x] ]`, `[[:a] b`, `[[:] a`, `[[:a:]] ]`, `[[a] :]`, `[a:] :]`,
 		`[a-] ]`, `[-a] ]`, `[a-z] ]`, `[+-\]] ]`, `[+-[:a:] ]`, `[\t-[:a:] ]`, `[]-a] ]`,
 		`[a-z-[:alpha:]] ]`, `[a-é-[:alpha:]] ]`, `[\d-[:alpha:]] ]`, `[\pL-[:alpha:]] ]`, `[[:digit:]-[:alpha:]] ]`, `[ad-[:a:] ]`,
 	} {

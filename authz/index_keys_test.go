@@ -1,0 +1,150 @@
+package authz
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+)
+
+// needs says what an index reads off a clause: conditions with "; " between them, each of which is keys with " or " between them.
+func needs(t *testing.T, c Clause) string {
+	t.Helper()
+	c, err := simplify(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	kinds := [...]string{
+		ofPath: "path", ofHeader: "header", ofState: "state", ofNamespace: "namespace", ofAccount: "account",
+		ofServerName: "sni", ofPeer: "peer", ofMetadata: "metadata", ofAddress: "address", ofPort: "port",
+	}
+	tests := [...]string{
+		isExactly: "is", isExactlyInAnyCase: "is~", beginsWith: "begins", beginsWithInAnyCase: "begins~",
+		endsWith: "ends", endsWithInAnyCase: "ends~", liesWithin: "in", isPort: "is",
+	}
+	x := newKeyReader()
+	var all []string
+	for _, condition := range x.read(c) {
+		var keys []string
+		for _, k := range condition.keys {
+			a, text := x.attributes[k.attribute], k.text
+			switch k.test {
+			case liesWithin:
+				text = rangeOf(text).String()
+			case isPort:
+				text = fmt.Sprint(int(text[0])<<8 | int(text[1]))
+			default:
+			}
+			name := kinds[a.kind]
+			if a.kind == ofHeader || a.kind == ofMetadata {
+				name += " " + a.name
+			}
+			keys = append(keys, name+" "+tests[k.test]+" "+text)
+		}
+		if keys == nil {
+			keys = []string{"never"}
+		}
+		all = append(all, strings.Join(keys, " or "))
+	}
+	return strings.Join(all, "; ")
+}
+
+// What a request needs to match a clause, as far as it can be looked up. "~" is without case; "" is a clause that is tried for every request.
+func TestKeysOfClauses(t *testing.T) {
+	a := Exact("a")
+	path := func(s string) Clause { return &Path{Exact(s)} }
+	id := func(expr string) Clause { return &FilterStateIs{PeerPrincipal, mustRegex(t, expr)} }
+	ten, port := &IP{SourceIP, netip.MustParsePrefix("10.0.0.0/8")}, &DestinationPort{8080, 8081}
+	for _, c := range []struct {
+		clause Clause
+		want   string
+	}{
+		{path("/a"), "path is /a"},
+		{&Path{Prefix("/a")}, "path begins /a"},
+		{&Path{Suffix("A").IgnoreCase()}, "path ends~ a"},
+		{&Path{Prefix("")}, ""},
+		{&Path{Contains("a")}, ""},
+		{&Not{path("/a")}, ""},
+		{mustTemplate(t, "/a"), "path is /a"},
+		{mustTemplate(t, "/a/*"), "path begins /a/"},
+		{mustTemplate(t, "/a/**"), "path begins /a/"},
+		{mustTemplate(t, "/a/*.b"), "path begins /a/; path ends .b"},
+		{&Header{Name: "Host", Pattern: Exact("A")}, "header :authority is~ a"},
+		{&Header{Name: "host", Pattern: Exact(strings.Repeat("a", 256))}, "header :authority is~ " + strings.Repeat("a", 256)},
+		{&Header{Name: "host", Pattern: Exact(strings.Repeat("a", 257))}, "header :authority begins~ " + strings.Repeat("a", 257)},
+		{&Header{Name: "x", Pattern: a, MissingIsEmpty: true}, "header x is a"},
+		{&Header{Name: "x", Pattern: Exact(""), MissingIsEmpty: true}, ""},
+		{&Header{Name: "x", Pattern: Exact("")}, "header x is "},
+		{&Header{Name: "x", Pattern: a, Invert: true}, ""},
+		{&ServerName{a}, "sni is a"},
+		{&Authenticated{&a}, "peer is a"},
+		{&Authenticated{}, ""},
+		{&Certificate{Names: URINames, Pattern: a}, "peer is a"},
+		{&Certificate{Names: URINames, Pattern: a, Joined: true}, ""},
+		{ten, "address in 10.0.0.0/8"},
+		{port, "port is 8080"},
+		{&DestinationPort{65535, 65536}, "port is 65535"},
+		{&DestinationPort{65536, 65537}, ""},
+		{&DestinationPort{80, 82}, ""},
+		{claimIs(ValueAnyOf{&ValueString{a}, &ValueListHas{&ValueString{a}}}), `metadata "f" "k" is a`},
+		{claimIs(&ValueListHas{&ValueListHas{&ValueString{a}}}), ""},
+
+		// Of an expression: how it begins and ends, and whole segments of an identity.
+		{id("a"), "state is a"},
+		{id("a[bc]"), "state begins a"},
+		{id("a.*b"), "state begins a; state ends b"},
+		{id(".*/ns/shop/.*"), "namespace is shop"},
+		{id(".*/ns/shop.*"), ""},
+		{id(".*/ns/a/.*/ns/b/.*"), "namespace is a"},
+		{id(".*/sa/web"), "state ends /sa/web; account is web"},
+		{id("spiffe://.+/ns/shop/sa/web(/.+)?"), "state begins spiffe://; namespace is shop; account is web"},
+		{&Path{mustRegex(t, ".*/ns/shop/.*")}, ""},
+
+		// Of an And: all. Of an Or: each attribute that all parts are about, or else the most telling of each part.
+		{And{path("/a"), &Not{port}, ten}, "path is /a; address in 10.0.0.0/8"},
+		{Or{}, "never"},
+		{Or{path("/a"), &Not{port}}, ""},
+		{Or{path("/a"), path("/a"), Or{}, path("/b")}, "path is /a or path is /b"},
+		{Or{And{methodIs("GET"), path("/a")}, And{path("/b"), methodIs("PUT")}}, "header :method is GET or header :method is PUT; path is /a or path is /b"},
+		{Or{And{&Path{Prefix("/")}, path("/a"), path("/c")}, path("/b")}, "path is /a or path is /b"},
+		{Or{And{Or{path("/a"), ten}, port}, port}, "port is 8080"},
+		{Or{And{methodIs("GET"), port}, path("/b")}, "port is 8080 or path is /b"},
+		{Or{And{port, &Path{Suffix("a")}}, ten}, "path ends a or address in 10.0.0.0/8"},
+		{Or{And{&Path{Suffix("a")}, &Path{Prefix("/a")}}, port}, "path begins /a or port is 8080"},
+		{Or{And{&Path{Prefix("/a")}, ten}, port}, "address in 10.0.0.0/8 or port is 8080"},
+		{Or{And{ten, id(".*/ns/a/.*")}, port}, "namespace is a or port is 8080"},
+		{Or{And{id(".*/sa/a/.*"), &ServerName{a.IgnoreCase()}}, port}, "sni is~ a or port is 8080"},
+		{Or{And{&ServerName{a.IgnoreCase()}, wants("x")}, port}, "header x is 1 or port is 8080"},
+	} {
+		if got := needs(t, c.clause); got != c.want {
+			t.Errorf("%q, want %q", got, c.want)
+		}
+	}
+	if got := strings.Count(needs(t, And(wantsAny(33))), "header"); got != 32 {
+		t.Errorf("%d conditions are read off an And of 33", got)
+	}
+}
+
+// A set has an index from six policies on, an Or from ten alternatives on, wherever it stands.
+func TestWhatHasAnIndex(t *testing.T) {
+	var policies []Policy
+	for i := range 6 {
+		policies = append(policies, asks(fmt.Sprint(i), wants("a")))
+	}
+	if few, enough := compiled(Allow, policies[:5]...), compiled(Allow, policies...); few.index != nil || few.attributes != nil || enough.index == nil {
+		t.Errorf("of five policies: %v, of six: %v", few.index != nil, enough.index != nil)
+	}
+	for _, n := range []int{9, 10} {
+		for _, c := range []Clause{wantsAny(n), And{wants("a"), wantsAny(n)}, Or{wants("a"), wantsAny(n)}, &Not{wantsAny(n)}} {
+			ordered, err := CompileOrdered([]Rule{{Allow, asks("p", c)}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, s := range []*PolicySet{compiled(Allow, asks("p", c)), ordered} {
+				if got := s.attributes != nil; got != (n == 10) {
+					t.Errorf("%d alternatives in %T: an index: %v", n, c, got)
+				}
+			}
+		}
+	}
+}
