@@ -132,6 +132,9 @@ func TestNearestPolicy(t *testing.T) {
 			t.Errorf("%s: Why says %s", row.what, got)
 		}
 	}
+	if got := compiled(Allow, asks("p", a)).Explain(having()).Nearest; got != 0 {
+		t.Errorf("the only policy: Explain says %d", got)
+	}
 }
 
 // ExplainTop keeps the policy that decided, then the others that match, then the nearest, and lists them in the set's order.

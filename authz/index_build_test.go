@@ -71,7 +71,7 @@ func TestGroupsAreDividedAgain(t *testing.T) {
 
 // However policies share keys, an index has at most twice as many entries as they have clauses.
 func TestSizeOfAnIndex(t *testing.T) {
-	const policies, headers, values = 100, 5, 3
+	const policies, headers, values = 500, 4, 3
 	rnd := rand.New(rand.NewPCG(1, 2))
 	x := compiled(Allow, numbered(policies, func(int) Clause {
 		var all And

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -148,6 +149,9 @@ func TestClausesThatAreRefused(t *testing.T) {
 func TestWhatIsNotUnderstood(t *testing.T) {
 	e := evaluationOf(having())
 	for _, c := range []Clause{foreignClause{}, claimIs(foreignTest{})} {
+		if wanted := e.describe(c).Wanted; !strings.HasPrefix(wanted, "a known ") {
+			t.Errorf("%T wants %s", c, wanted)
+		}
 		if e.holds(c, certainly) || !e.holds(c, possibly) {
 			t.Errorf("%T: certainly %v, possibly %v", c, e.holds(c, certainly), e.holds(c, possibly))
 		}

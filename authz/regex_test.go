@@ -1,6 +1,7 @@
 package authz
 
 import (
+	"net/netip"
 	"reflect"
 	"strings"
 	"testing"
@@ -67,6 +68,13 @@ func TestRegexErrorsSayWhy(t *testing.T) {
 		if _, err := Regex(expr); err == nil || err.Error() != want {
 			t.Errorf("%.20q: %v, want %s", expr, err, want)
 		}
+	}
+}
+
+// A \Q without \E takes in what anchors an automaton. That is an error, not an expression that matches nothing.
+func TestQuoteWithoutEnd(t *testing.T) {
+	if _, err := Regex(`[ab]\Qc`); err == nil || !strings.Contains(err.Error(), "missing closing )") {
+		t.Error(err)
 	}
 }
 
@@ -165,6 +173,16 @@ func TestPiecesOfExpressions(t *testing.T) {
 		if got := length(piece + rest); got != len(piece) {
 			t.Errorf("%s%s: the first piece has %d bytes, want %s", piece, rest, got, piece)
 		}
+	}
+}
+
+// Addresses have no case to ignore, in a host either.
+func TestAddressesWithoutCase(t *testing.T) {
+	ranges := []netip.Prefix{netip.MustParsePrefix("2001:db8::/32")}
+	p := AddressIn(ranges...).IgnoreCase()
+	ranges[0] = netip.Prefix{} // the pattern has a copy
+	if !p.Match("2001:DB8::1") || decideBy(Deny, &Header{Name: "host", Pattern: p}, 1, &Request{HTTP: true, Authority: "2001:DB8::1"}) {
+		t.Errorf("%s does not match", &p)
 	}
 }
 
