@@ -43,11 +43,7 @@ func (e *evaluation) blameParts(parts []Clause, r reading, want, any bool) []Rea
 			several = append(several, reasons)
 		}
 	}
-	single := alone.list(" or ", e.listed)
-	if len(several) == 0 && len(single) == 1 {
-		return single
-	}
-	for _, x := range single {
+	for _, x := range alone.list(" or ", e.listed) {
 		several = append(several, []Reason{x})
 	}
 	if len(several) == 1 {

@@ -41,8 +41,6 @@ func simplify(c Clause) (Clause, error) {
 			return nil, err
 		case slices.ContainsFunc(parts, isAlways):
 			return Always{}, nil
-		case len(parts) == 1:
-			return parts[0], nil
 		}
 		return Or(parts), nil
 	case *Not:
