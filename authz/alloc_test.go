@@ -55,3 +55,11 @@ func TestCertificateDoesNotAllocate(t *testing.T) {
 		t.Errorf("%v allocations", n)
 	}
 }
+
+// An automaton reads a value that is not ASCII byte by byte, with a reader that is used again.
+func TestBytesOfAValueDoNotAllocate(t *testing.T) {
+	p := regexOf(t, "[^/]+")
+	if n := testing.AllocsPerRun(100, func() { p.Match("café") }); n != 0 || !p.Match("café") {
+		t.Errorf("%v allocations; it matches: %v", n, p.Match("café"))
+	}
+}

@@ -152,3 +152,12 @@ func TestWhatHasAnIndex(t *testing.T) {
 		}
 	}
 }
+
+// A key names its attribute in 16 bits. Long before these run out, further attributes get no keys.
+func TestTooManyAttributesForKeys(t *testing.T) {
+	x := newKeyReader()
+	x.attributes, x.uses = make([]attribute, 1<<15), make([]int, 1<<15)
+	if last, further, again := x.read(wants("a")), x.read(wants("b")), x.read(wants("a")); last == nil || further != nil || again == nil {
+		t.Errorf("the last attribute: %v, one more: %v, the last again: %v", last, further, again)
+	}
+}
