@@ -49,11 +49,11 @@ func TestDenyInEveryReading(t *testing.T) {
 		except := policies(t, fmt.Sprintf(`ALLOW: {to: [{operation: {notPaths: [%q]}}]}`, c.denied))
 		for target := range strings.FieldsSeq(c.targets) {
 			for how, chain := range map[string]httpauthz.Source{"DENY of": deny, "ALLOW but": except} {
-				if code, _ := ask(t, httpauthz.Options{}, chain, target); code != http.StatusForbidden {
+				if code, _ := ask(t, chain, target); code != http.StatusForbidden {
 					t.Errorf("%s %s: %s gets %d", how, c.denied, target, code)
 				}
 			}
-			if code, _ := ask(t, httpauthz.Options{}, policies(t, `DENY: {to: [{operation: {paths: [/other]}}]}`), target); code != http.StatusOK {
+			if code, _ := ask(t, policies(t, `DENY: {to: [{operation: {paths: [/other]}}]}`), target); code != http.StatusOK {
 				t.Errorf("%s gets %d where nothing denies it", target, code)
 			}
 		}
@@ -82,7 +82,7 @@ func TestAllowInEveryReading(t *testing.T) {
 		{"/pub/*", "/pub/" + strings.Repeat("a/", 4<<10), 400},
 		{"/pub/*", "/pub/" + strings.Repeat("a", 16<<10), 200},
 	} {
-		if got, body := ask(t, httpauthz.Options{}, policies(t, fmt.Sprintf(`ALLOW: {to: [{operation: {paths: [%q]}}]}`, c.allowed)), c.target); got != c.want {
+		if got, body := ask(t, policies(t, fmt.Sprintf(`ALLOW: {to: [{operation: {paths: [%q]}}]}`, c.allowed)), c.target); got != c.want {
 			t.Errorf("ALLOW of %s: %.40s gets %d %.60s, want %d", c.allowed, c.target, got, body, c.want)
 		}
 	}
@@ -111,12 +111,12 @@ func TestSpellings(t *testing.T) {
 
 // A client whose request has no certain meaning is told no more than the status.
 func TestTextOfABadRequest(t *testing.T) {
-	if code, body := ask(t, httpauthz.Options{}, policies(t, `ALLOW: {}`), "/%00"); code != http.StatusBadRequest || body != "Bad Request\n" {
+	if code, body := ask(t, policies(t, `ALLOW: {}`), "/%00"); code != http.StatusBadRequest || body != "Bad Request\n" {
 		t.Errorf("%d %q", code, body)
 	}
 }
 
-func ask(t *testing.T, o httpauthz.Options, source httpauthz.Source, target string) (int, string) {
+func ask(t *testing.T, source httpauthz.Source, target string) (int, string) {
 	t.Helper()
 	u, err := url.ParseRequestURI(target)
 	if err != nil {
@@ -125,7 +125,7 @@ func ask(t *testing.T, o httpauthz.Options, source httpauthz.Source, target stri
 	r := httptest.NewRequest("GET", "/", nil)
 	r.URL, r.RequestURI = u, target
 	w := httptest.NewRecorder()
-	o.Log = slog.New(slog.DiscardHandler)
+	o := httpauthz.Options{Log: slog.New(slog.DiscardHandler)}
 	o.Middleware(seen, source).ServeHTTP(w, r)
 	return w.Code, w.Body.String()
 }

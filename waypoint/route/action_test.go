@@ -17,13 +17,13 @@ import (
 )
 
 // noted is like one, for a route of which something may be noted.
-func noted(t testing.TB, action string) (*Route, []string) {
+func noted(t testing.TB, action string) *Route {
 	t.Helper()
-	cfg, notes, err := compileYAML(t, `{virtual_hosts: [{name: v, domains: ["*"], routes: [{match: {prefix: /}, `+action+`}]}]}`)
+	cfg, _, err := compileYAML(t, `{virtual_hosts: [{name: v, domains: ["*"], routes: [{match: {prefix: /}, `+action+`}]}]}`)
 	if err != nil {
 		t.Fatalf("%s: %v", action, err)
 	}
-	return cfg.VirtualHosts[0].Routes[0], notes
+	return cfg.VirtualHosts[0].Routes[0]
 }
 
 func TestClustersAndWeights(t *testing.T) {
@@ -46,7 +46,7 @@ func TestClustersAndWeights(t *testing.T) {
 // With max_stream_duration its own limit on grpc-timeout holds, and not max_grpc_timeout.
 func TestLimitOnGRPCTimeout(t *testing.T) {
 	for setting, want := range map[string]time.Duration{`{}`: 0, `{grpc_timeout_header_max: 2s}`: 2 * time.Second} {
-		r, _ := noted(t, `route: {cluster: c, max_grpc_timeout: 9s, max_stream_duration: `+setting+`}`)
+		r := noted(t, `route: {cluster: c, max_grpc_timeout: 9s, max_stream_duration: `+setting+`}`)
 		if f := r.Forward; f.MaxGRPCTimeout != want || f.GRPCTimeout != (want != 0) {
 			t.Errorf("%s: %t, up to %v", setting, f.GRPCTimeout, f.MaxGRPCTimeout)
 		}
@@ -149,7 +149,7 @@ func TestNothingToHash(t *testing.T) {
 			t.Errorf("%s: %x, %t", policy, got, ok)
 		}
 	}
-	r, _ := noted(t, `route: {cluster: c, hash_policy: [{connection_properties: {source_ip: false}}, {filter_state: {key: k}}]}`)
+	r := noted(t, `route: {cluster: c, hash_policy: [{connection_properties: {source_ip: false}}, {filter_state: {key: k}}]}`)
 	if got := r.Forward.HashPolicies; len(got) != 0 {
 		t.Errorf("policies that name nothing: %+v", got)
 	}

@@ -23,7 +23,7 @@ func newDirect(g *corev3.GrpcService_GoogleGrpc) (*Service, error) {
 	}
 	authority, to, ok := parseTarget(g.GetTargetUri())
 	if !ok {
-		return nil, fmt.Errorf("target_uri %q: want host:port, alone or after dns:///, ipv4: or ipv6:", g.GetTargetUri())
+		return nil, fmt.Errorf("target_uri %q: want host:port, as in dns:///opa:9191", g.GetTargetUri())
 	}
 	return &Service{Cluster: authority, Authority: authority, Direct: &to}, nil
 }
