@@ -112,10 +112,11 @@ func (u *suite) notices(ctx context.Context, f fault) (bool, error) {
 			patience += 3 * t.took
 		}
 		out, err := u.run(ctx, batch, patience, "MUTANT="+strconv.Itoa(n))
-		if _, failed := errors.AsType[*exec.ExitError](err); ctx.Err() != nil || err != nil && !failed {
+		_, failed := errors.AsType[*exec.ExitError](err)
+		if ctx.Err() != nil || err != nil && !failed {
 			return false, cmp.Or(ctx.Err(), err)
 		}
-		if err != nil {
+		if failed {
 			i := slices.IndexFunc(batch, func(t *test) bool { return strings.Contains(string(out), "FAIL: "+t.name+" ") })
 			u.lately.Store(f.in, batch[max(i, 0)])
 			return true, nil
