@@ -89,7 +89,7 @@ SEED ?= 1
 differential: ## a million generated policies and requests through authz and a real Envoy; SEED=n for others, PAIRS=n for fewer
 	cd e2e && go test -tags $(TAG),envoy -count=1 -v -timeout 2h ./differential -pairs $(PAIRS) -seed $(SEED)
 
-mutants: ## plants faults in the code, and tells those that no test notices; SEED=n for others; ARGS=-alone takes minutes, not an hour
+mutants: ## plants faults in the code, and tells those that no test notices; SEED=n for others; ARGS=-alone takes minutes
 	@# A fault may make a test take all the memory that there is: hence the limit, in KiB.
 	cd e2e/mutants && ulimit -v 12000000 && CGO_ENABLED=0 go run . -seed $(SEED) $(ARGS)
 

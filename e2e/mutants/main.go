@@ -52,7 +52,7 @@ func main() {
 	flag.IntVar(&o.n, "n", 300, "how many faults in each group; 0: all")
 	flag.IntVar(&o.jobs, "j", runtime.NumCPU(), "how many at a time")
 	flag.StringVar(&o.in, "in", "access,path", "the groups: access is what decides about it, path is what requests and their bytes go through; or folders of packages")
-	flag.BoolVar(&o.alone, "alone", false, "run the short tests of the package alone: a hundred times quicker for a survivor, and more survive")
+	flag.BoolVar(&o.alone, "alone", false, "run the short tests of the package alone: much quicker, and more survive")
 	flag.StringVar(&o.again, "again", "", "a file with the output of another run: only its survivors are planted, as far as the code still has them")
 	flag.Parse()
 	if err := run(o); err != nil {

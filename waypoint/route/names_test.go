@@ -74,14 +74,23 @@ func TestConfigsOfAllLevels(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := cfg.VirtualHosts[0].Routes[0]
-	if got, want := r.ConfigsOf("cors"), []any{"cors for CONFIG", "cors for ROUTE"}; !reflect.DeepEqual(got, want) {
+	of := func(name string, choice *WeightedCluster) []any {
+		r, x := cfg.VirtualHosts[0].Routes[0], filtertest.New("GET", "/")
+		filtertest.LifeOf(x).To, filtertest.LifeOf(x).Config = r, r.FilterConfig(name, choice)
+		return ConfigsOf(x, name)
+	}
+	weighted := &WeightedCluster{}
+	weighted.FilterConfigs = map[string]any{"cors": "own"}
+	if got, want := of("cors", weighted), []any{"cors for CONFIG", "cors for ROUTE", "own"}; !reflect.DeepEqual(got, want) {
+		t.Errorf("with a weighted cluster: %q, want %q", got, want)
+	}
+	if got, want := of("cors", nil), []any{"cors for CONFIG", "cors for ROUTE"}; !reflect.DeepEqual(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
-	if got := r.ConfigsOf("other"); got != nil {
+	if got := of("other", nil); got != nil {
 		t.Errorf("of a filter that is not there: %v", got)
 	}
-	if cfg, _, err = Compile(rc, Options{}); err != nil || cfg.VirtualHosts[0].Routes[0].ConfigsOf("cors") != nil {
+	if cfg, _, err = Compile(rc, Options{}); err != nil || of("cors", nil) != nil {
 		t.Errorf("without filters: %+v, %v", cfg, err)
 	}
 }

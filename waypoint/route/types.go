@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
@@ -96,14 +97,24 @@ func (r *Route) FilterConfig(name string, choice *WeightedCluster) any {
 	return nil
 }
 
-// ConfigsOf returns all per-route configurations of a filter, for one that merges them: that of the route configuration, of the virtual host,
-// of the route. That of a weighted cluster is not among them.
-func (r *Route) ConfigsOf(name string) (all []any) {
-	l := r.levels()
-	for _, l := range slices.Backward(l[:]) {
-		if c, ok := l.FilterConfigs[name]; ok {
-			all = append(all, c)
+// ConfigsOf returns all per-route configurations that a request has for a filter that merges them: that of the route configuration, of the virtual host,
+// of the route, of the weighted cluster. Like [filter.Life.PerRoute], it routes the request.
+func ConfigsOf(x *filter.Exchange, name string) (all []any) {
+	nearest := x.PerRoute(name)
+	if nearest == nil {
+		return nil
+	}
+	to, _ := x.Route()
+	if r, ok := to.(*Route); ok && r != nil && r.Host != nil {
+		l := r.levels()
+		for _, l := range slices.Backward(l[:]) {
+			if c, ok := l.FilterConfigs[name]; ok {
+				all = append(all, c)
+			}
 		}
+	}
+	if !slices.Contains(all, nearest) { // it is the weighted cluster's
+		all = append(all, nearest)
 	}
 	return all
 }

@@ -1,7 +1,8 @@
 // Package rpc makes calls over the clusters of the configuration: gRPC, with one message and one answer or with many ([Stream]), and plain HTTP.
 //
 // It is for filters that ask a service about a request. Each call is a request like any other to that cluster: its load balancing, pools,
-// circuit breakers, TLS and HBONE hold, and a service that comes back is asked again at once.
+// circuit breakers, TLS and HBONE hold, and a service that comes back is asked again at once. A service that is named by its address (google_grpc) is
+// called in plain text, past the mesh: see direct.go.
 //
 // It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
 package rpc

@@ -6,7 +6,7 @@
 // that left or a body that is too long lets nothing pass, unless failure_mode_allow is set, which is for failures of the service alone.
 //
 // Configured by: envoy.extensions.filters.http.ext_authz.v3.ExtAuthz, and ExtAuthzPerRoute at routes; fields/fields.txt has the fields. The
-// service is a cluster of the configuration, over gRPC (envoy_grpc) or over HTTP, whose TLS and HBONE hold. There is no runtime: keys have
+// service is a cluster of the configuration, over gRPC (envoy_grpc) or over HTTP, whose TLS and HBONE hold; or an address (google_grpc). There is no runtime: keys have
 // their default value.
 //
 // Refuses: google_grpc with credentials, and what would keep from the service what it may decide by.

@@ -14,7 +14,7 @@
 //	overhttp.go      a service that is asked over HTTP
 //
 // Configured by: envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor, and ExtProcPerRoute at routes; fields/fields.txt has the fields. The service is a
-// cluster of the configuration.
+// cluster of the configuration, or an address (google_grpc).
 //
 // Refuses: google_grpc with credentials, the body mode GRPC, a processing_request_modifier, and modes that Envoy refuses.
 //
@@ -35,7 +35,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
@@ -282,17 +281,9 @@ func (f *httpFilter) of(x *filter.Exchange) *settings {
 	case nearest.disabled:
 		return nil
 	}
-	var all []any // as in Envoy, a route overrules only what it names of what its virtual host says
-	to, _ := x.Route()
-	if r, ok := to.(*route.Route); ok && r != nil {
-		all = r.ConfigsOf(f.name)
-	}
-	if !slices.Contains(all, any(nearest)) { // it is a weighted cluster's
-		all = append(all, nearest)
-	}
 	s := f.settings
 	var initial [][]string
-	for _, c := range all {
+	for _, c := range route.ConfigsOf(x, f.name) { // as in Envoy, a route overrules only what it names of what its virtual host says
 		switch r, ok := c.(*perRoute); {
 		case !ok:
 		case r.disabled:

@@ -105,7 +105,7 @@ func answerTooLong() filter.Reply {
 
 func unreadable(err error) filter.Reply {
 	return filter.Reply{Status: http.StatusBadGateway, Body: "the service's message cannot be read", Details: "grpc_json_transcode_failure{INTERNAL}",
-		Why: "no JSON can be made of the service's message: " + err.Error()}
+		Cause: failures.FilterFailed, Why: "no JSON can be made of the service's message: " + err.Error()}
 }
 
 var (

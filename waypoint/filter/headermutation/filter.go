@@ -193,17 +193,7 @@ func (f *httpFilter) Name() string { return f.name }
 
 // ofRoute returns the mutations of all levels of the request's route, in the order in which they follow the filter's own.
 func (f *httpFilter) ofRoute(x *filter.Exchange) []any {
-	nearest := x.PerRoute(f.name)
-	if nearest == nil {
-		return nil
-	}
-	var all []any
-	if r, _ := x.Route(); r != nil {
-		all = r.(*route.Route).ConfigsOf(f.name)
-	}
-	if !slices.Contains(all, nearest) { // that of a weighted cluster
-		all = append(all, nearest)
-	}
+	all := route.ConfigsOf(x, f.name)
 	if !f.specificLast {
 		slices.Reverse(all)
 	}

@@ -5,7 +5,7 @@
 // A service that cannot be reached in time lets the request pass, unless failure_mode_deny is set.
 //
 // Configured by: envoy.extensions.filters.http.ratelimit.v3.RateLimit, and RateLimitPerRoute at routes (all fields, save that runtime keys
-// have their default value: there is no runtime). The service is a cluster of the configuration (envoy_grpc), whose TLS and HBONE hold;
+// have their default value: there is no runtime). The service is an address (google_grpc), or a cluster of the configuration (envoy_grpc), whose TLS and HBONE hold;
 // istiod sends one if the EnvoyFilter's annotation envoyfilter.istio.io/referenced-services names the service. The filter state
 // envoy.ratelimit.hits_addend is how much the request counts.
 //
