@@ -37,6 +37,7 @@ import (
 //	body="TEXT"     a body
 //	patience=1s     the client gives up after that; the outcome is gave-up
 //	new             a connection of its own
+//	together        HTTP, with xN: all at once. For what needs many requests within a time, which a busy machine does not make one by one
 //	send="TEXT"     TCP: what the client sends
 //	hello=NAME      TCP: what a TLS client says first that wants to talk to NAME, before what send says
 //	end             TCP: the client ends its direction after that
@@ -250,6 +251,9 @@ func parseRequest(line string) (*request, error) {
 	}
 	if len(r.want) == 0 {
 		return nil, fmt.Errorf("no outcome in %q", line)
+	}
+	if has(r.how, "together") && (has(r.how, "new") || r.method == "TCP" || r.method == "WS") {
+		return nil, fmt.Errorf("together is for requests of HTTP that share a client: %q", line)
 	}
 	_, err = r.onEnvoy()
 	return r, err
