@@ -12,7 +12,12 @@ export CGO_ENABLED := 0
 # Without the tag, gRPC's traces link package html/template, which might call any method of any type: the linker then keeps all of them, 8 MB. Tags of a
 # command take the place of these, so they begin with it.
 TAG := grpcnotrace
-export GOFLAGS := $(strip $(shell go env GOFLAGS) -tags=$(TAG) -trimpath -vet=off -gcflags=all=-dwarf=false '-ldflags=-s -w' '-toolexec=env GOGC=400')
+# Istio and Kubernetes are most of what the tests compile, and little of it ever runs: it is not optimised. The product and the benchmarks' peers link
+# none of these.
+UNOPTIMISED := istio.io/istio istio.io/client-go k8s.io/api k8s.io/client-go k8s.io/apiserver k8s.io/apiextensions-apiserver k8s.io/kubectl \
+	k8s.io/kubernetes sigs.k8s.io/gateway-api sigs.k8s.io/controller-runtime helm.sh github.com/prometheus/prometheus
+GCFLAGS := -gcflags=all=-dwarf=false $(foreach path,$(UNOPTIMISED),'-gcflags=$(path)/...=-dwarf=false -N -l')
+export GOFLAGS := $(strip $(shell go env GOFLAGS) -tags=$(TAG) -trimpath -vet=off $(GCFLAGS) '-ldflags=-s -w' '-toolexec=env GOGC=400')
 SHELL := /bin/bash
 # An empty line between two commands of a recipe.
 define newline
