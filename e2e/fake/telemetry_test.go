@@ -15,8 +15,10 @@ import (
 func logLine(t *testing.T, match func(map[string]any) bool) map[string]any {
 	t.Helper()
 	var found map[string]any
+	var log logReader
+	seen := 0
 	Eventually(t, "the line is in the access log", func() error {
-		lines, err := accessLog()
+		lines, err := log.next()
 		must(t, err)
 		for _, l := range lines {
 			if match(l) {
@@ -24,7 +26,8 @@ func logLine(t *testing.T, match func(map[string]any) bool) map[string]any {
 				return nil
 			}
 		}
-		return fmt.Errorf("not among %d", len(lines))
+		seen += len(lines)
+		return fmt.Errorf("not among %d", seen)
 	})
 	return found
 }
