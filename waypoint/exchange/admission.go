@@ -92,7 +92,7 @@ func (env *Env) Refuses(a *Admission, chain *program.Chain) *filter.Reply {
 
 // refusesNow is Refuses for a request that is under way. sure is false if the chain that has let it in refuses it in the same way by now.
 func (env *Env) refusesNow(a *Admission, chain *program.Chain) (r *filter.Reply, sure bool) {
-	if r = env.Refuses(a, chain); r == nil || r.Details == rows[withdrawn].details {
+	if r = env.Refuses(a, chain); r == nil || r.Details == withdrawn.details {
 		return r, true
 	}
 	if before := env.Refuses(a, a.By); before != nil && before.Status == r.Status && before.Details == r.Details {

@@ -76,8 +76,8 @@ func TestHowAStreamWasCut(t *testing.T) {
 	for _, c := range []struct {
 		err         error
 		fresh, gone bool
-		passed      ending
-		want        ending
+		passed      *ending
+		want        *ending
 		stale       bool
 	}{
 		{err: &message.ResetError{Code: message.RefusedStream, Remote: true}, want: refusedStream},

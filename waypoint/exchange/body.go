@@ -339,7 +339,7 @@ func (b *requestBody) noteBroken(err error) {
 		b.broken.Store(r)
 	} else if b.cut {
 		b.broken.Store(new(brokenFilter.because(err.Error())))
-	} else if r, ok := errors.AsType[*message.ResetError](err); ok && (r.Remote || r.Lost) && b.e.timedOut() == noEnding { // a timeout ends the reading itself
+	} else if r, ok := errors.AsType[*message.ResetError](err); ok && (r.Remote || r.Lost) && b.e.timedOut() == nil { // a timeout ends the reading itself
 		b.e.leave(r) // who reads may learn that the client has gone before the connection has told of it
 	}
 }

@@ -20,7 +20,7 @@ type trouble struct {
 	said    string
 	err     error         // of the endpoint
 	host    *cluster.Host // that could not be connected to, or gave no answer
-	timeout ending        // that has passed
+	timeout *ending       // that has passed
 	limit   string        // of a connection pool, that was reached
 }
 
@@ -73,7 +73,9 @@ func (e *exchange) exceeded() (limit time.Duration, setting string) {
 		forward = *e.route.Forward
 	}
 	k := e.rare.timeout
-	setting = rows[k].more
+	if k != nil {
+		setting = k.more
+	}
 	switch k {
 	case routeTimeout:
 		if limit = e.allowed; forward.Timeout != limit {

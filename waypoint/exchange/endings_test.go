@@ -10,14 +10,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 )
 
-// Every ending has a row, and an error of ours has a cause for the log of failures.
-func TestEveryEndingHasARow(t *testing.T) {
-	for k := noEnding + 1; k < endings; k++ {
-		r := rows[k]
-		if k == unwanted { // the endpoint's answer says it all
+// Every ending has details, and an error of ours has a cause for the log of failures.
+func TestEveryEndingSaysWhy(t *testing.T) {
+	for k, r := range endings {
+		if r == unwanted { // the endpoint's answer says it all
 			continue
 		}
-		if r.details == "" || r.status >= 400 && r.cause == failures.Unknown && k != brokenFilter || r.details == "{}" && r.text == "" {
+		if r.details == "" || r.status >= 400 && r.cause == failures.Unknown && r != brokenFilter || r.details == "{}" && r.text == "" {
 			t.Errorf("ending %d: %+v", k, r)
 		}
 	}

@@ -53,7 +53,7 @@ func TestLateTimerEndsNobody(t *testing.T) {
 		ended := false
 		d.OnGone(func() { ended = true })
 		d.expire(generation, streamDuration)
-		if passed := d.timedOut(); ended || passed != noEnding {
+		if passed := d.timedOut(); ended || passed != nil {
 			t.Errorf("%s of the last request: ended %v, by %v", what, ended, passed)
 		}
 	}

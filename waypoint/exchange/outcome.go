@@ -20,71 +20,17 @@ import (
 // failures, and whether another attempt is made first.
 
 // ending is a way in which a request, or one attempt of it, ends without the whole answer of an endpoint. What filters deny is theirs.
-type ending uint8
-
-const (
-	noEnding ending = iota
-
-	// Timeouts.
-	tryTimeout
-	tryIdle
-	routeTimeout
-	streamIdle
-	streamDuration
-	upstreamDuration
-	requestSlow
-	interrupted // by a filter
-
-	// withdrawn: the configuration has changed, and has nothing more for the request, or something against it. It has the answer of whoever says so.
-	withdrawn
-
-	// What happens to an attempt before the answer's head has come. The client gets this if there is no other attempt.
-	cannotConnect
-	connectTimeout
-	refusedStream
-	remoteReset
-	localReset
-	terminated
-	protocolError
-	unsendable
-	unwanted // an answer that the retry policy does not want; the client gets it if there is no other attempt
-	given    // the client gave up, or broke the rules in its body: the endpoint has nothing to do with it
-
-	// There is no attempt.
-	noEndpoint
-	dnsOverflow
-	dnsFailure
-	overflow
-	dropAll
-	dropSome
-
-	// There is no place for the request to go to.
-	noRoute
-	noCluster
-	noService
-	redirected
-	configured
-	refusedConfig
-
-	// The request is not one that is taken.
-	headSlow
-	noHost
-	badAuthority
-	noPath
-	relativePath
-	badPath
-	escapedPath
-	upgradeRefused
-	strictHeader
-	overloaded
-	brokenFilter
-
-	// The client gave up. Nobody gets an answer.
-	clientReset
-	clientLeft
-
-	endings
-)
+// nil is none.
+type ending struct {
+	status  int
+	flag    telemetry.Flag
+	details string
+	text    string         // the answer's body
+	cause   failures.Cause // for the log of failures
+	more    string         // what that log says beside it; of a timeout the setting
+	kind    kind
+	retry   route.RetryOn // another attempt follows if the policy has one of these
+}
 
 // kind is what endings have in common.
 type kind uint8
@@ -99,110 +45,110 @@ const (
 // anyReset are the words of retry policies that are for every attempt without an answer (Envoy: wouldRetryFromReset).
 const anyReset = route.Retry5xx | route.RetryGatewayError | route.RetryReset
 
-// rows say what each ending means: the answer's status, the response flag and the response code details are Envoy's, save config_refused and
+// These are the endings: the answer's status, the response flag and the response code details are Envoy's, save config_refused and
 // filter_error, which it has not. "{}" stands for the reason of a reset, which is in the next column; see ending.reset. A status of
 // 0 is the configuration's, and 408 is 504 when the client's request has come whole.
-var rows = [endings]struct {
-	status  int
-	flag    string
-	details string
-	text    string         // the answer's body
-	cause   failures.Cause // for the log of failures
-	more    string         // what that log says beside it; of a timeout the setting
-	kind    kind
-	retry   route.RetryOn // another attempt follows if the policy has one of these
-}{
-	tryTimeout:       {504, "UT", "upstream_per_try_timeout", "upstream request timeout", failures.TryTimeout, "perTryTimeout", timeout | ofTry, anyReset},
-	tryIdle:          {504, "UT", "upstream_per_try_idle_timeout", "upstream request timeout", failures.IdleTimeout, "per_try_idle_timeout", timeout | ofTry, anyReset},
-	routeTimeout:     {504, "UT", "response_timeout", "upstream request timeout", failures.RouteTimeout, "timeout", timeout, 0},
-	streamIdle:       {408, "SI", "stream_idle_timeout", "stream timeout", failures.IdleTimeout, "stream_idle_timeout", timeout | ofStream, 0},
-	streamDuration:   {408, "", "max_duration_timeout", "downstream duration timeout", failures.DurationLimit, "max_stream_duration", timeout | ofStream, 0},
-	upstreamDuration: {408, "UMSDR", "upstream_max_stream_duration_reached", "upstream max stream duration reached", failures.DurationLimit, "max_stream_duration", timeout | ofStream, 0},
-	requestSlow:      {408, "", "request_overall_timeout", "request timeout", failures.SlowClient, "request_timeout", timeout | ofStream, 0},
-	interrupted:      {504, "UT", "filter_timeout", "upstream request timeout", failures.RouteTimeout, "the timeout of an extension", timeout | ofStream, 0},
+var (
+	// Timeouts.
+	tryTimeout       = row(504, "UT", "upstream_per_try_timeout", "upstream request timeout", failures.TryTimeout, "perTryTimeout", timeout|ofTry, anyReset)
+	tryIdle          = row(504, "UT", "upstream_per_try_idle_timeout", "upstream request timeout", failures.IdleTimeout, "per_try_idle_timeout", timeout|ofTry, anyReset)
+	routeTimeout     = row(504, "UT", "response_timeout", "upstream request timeout", failures.RouteTimeout, "timeout", timeout, 0)
+	streamIdle       = row(408, "SI", "stream_idle_timeout", "stream timeout", failures.IdleTimeout, "stream_idle_timeout", timeout|ofStream, 0)
+	streamDuration   = row(408, "", "max_duration_timeout", "downstream duration timeout", failures.DurationLimit, "max_stream_duration", timeout|ofStream, 0)
+	upstreamDuration = row(408, "UMSDR", "upstream_max_stream_duration_reached", "upstream max stream duration reached", failures.DurationLimit, "max_stream_duration", timeout|ofStream, 0)
+	requestSlow      = row(408, "", "request_overall_timeout", "request timeout", failures.SlowClient, "request_timeout", timeout|ofStream, 0)
+	// interrupted: a filter has ended the request.
+	interrupted = row(504, "UT", "filter_timeout", "upstream request timeout", failures.RouteTimeout, "the timeout of an extension", timeout|ofStream, 0)
 
-	withdrawn: {503, "", "configuration_changed", "the configuration has changed", failures.NoService, "", 0, 0},
+	// withdrawn: the configuration has changed, and has nothing more for the request, or something against it. It has the answer of whoever says so.
+	withdrawn = row(503, "", "configuration_changed", "the configuration has changed", failures.NoService, "", 0, 0)
 
-	cannotConnect:  {503, "UF", "{}", "remote connection failure", failures.EndpointUnreachable, "", ofEndpoint, anyReset | route.RetryConnectFailure | route.RetryResetBeforeRequest},
-	connectTimeout: {503, "UF", "{}", "connection timeout", failures.EndpointUnreachable, "", ofEndpoint, anyReset | route.RetryConnectFailure | route.RetryResetBeforeRequest},
-	refusedStream:  {503, "UR", "{}", "remote refused stream reset", failures.EndpointReset, "", ofEndpoint, anyReset | route.RetryRefusedStream},
-	remoteReset:    {503, "UR", "{}", "remote reset", failures.EndpointReset, "", ofEndpoint, anyReset},
-	localReset:     {503, "LR", "{}", "local reset", failures.EndpointReset, "", ofEndpoint, anyReset},
-	terminated:     {503, "UC", "{}", "connection termination", failures.EndpointReset, "", ofEndpoint, anyReset},
-	protocolError:  {502, "UPE", "{}", "protocol error", failures.BadAnswer, "", ofEndpoint, anyReset},
-	unsendable:     {503, "LR", "{}", "local reset", failures.BadRequest, "", 0, 0},
-	given:          {503, "", "{}", "local reset", failures.EndpointReset, "", 0, 0},
+	// What happens to an attempt before the answer's head has come. The client gets this if there is no other attempt.
+	cannotConnect  = row(503, "UF", "{}", "remote connection failure", failures.EndpointUnreachable, "", ofEndpoint, anyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
+	connectTimeout = row(503, "UF", "{}", "connection timeout", failures.EndpointUnreachable, "", ofEndpoint, anyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
+	refusedStream  = row(503, "UR", "{}", "remote refused stream reset", failures.EndpointReset, "", ofEndpoint, anyReset|route.RetryRefusedStream)
+	remoteReset    = row(503, "UR", "{}", "remote reset", failures.EndpointReset, "", ofEndpoint, anyReset)
+	localReset     = row(503, "LR", "{}", "local reset", failures.EndpointReset, "", ofEndpoint, anyReset)
+	terminated     = row(503, "UC", "{}", "connection termination", failures.EndpointReset, "", ofEndpoint, anyReset)
+	protocolError  = row(502, "UPE", "{}", "protocol error", failures.BadAnswer, "", ofEndpoint, anyReset)
+	unsendable     = row(503, "LR", "{}", "local reset", failures.BadRequest, "", 0, 0)
+	// unwanted: an answer that the retry policy does not want; the client gets it if there is no other attempt.
+	unwanted = row(0, "", "", "", failures.Unknown, "", 0, 0)
+	// given: the client gave up, or broke the rules in its body: the endpoint has nothing to do with it.
+	given = row(503, "", "{}", "local reset", failures.EndpointReset, "", 0, 0)
 
-	noEndpoint:  {503, "UH", "no_healthy_upstream", "no healthy upstream", failures.NoEndpoints, "", 0, 0},
-	dnsOverflow: {503, "UO", "dns_cache_overflow", "DNS cache overflow", failures.NameNotFound, "", 0, 0},
-	dnsFailure:  {503, "DF", "dns_resolution_failure", "DNS resolution failure", failures.NameNotFound, "", 0, 0},
-	overflow:    {503, "UO", "{}", "overflow", failures.CircuitBreaker, "", 0, 0},
-	dropAll:     {503, "UDO", "unconditional_drop_overload", "unconditional drop overload", failures.Dropped, "", 0, 0},
-	dropSome:    {503, "DO", "drop_overload", "drop overload", failures.Dropped, "", 0, 0},
+	// There is no attempt.
+	noEndpoint  = row(503, "UH", "no_healthy_upstream", "no healthy upstream", failures.NoEndpoints, "", 0, 0)
+	dnsOverflow = row(503, "UO", "dns_cache_overflow", "DNS cache overflow", failures.NameNotFound, "", 0, 0)
+	dnsFailure  = row(503, "DF", "dns_resolution_failure", "DNS resolution failure", failures.NameNotFound, "", 0, 0)
+	overflow    = row(503, "UO", "{}", "overflow", failures.CircuitBreaker, "", 0, 0)
+	dropAll     = row(503, "UDO", "unconditional_drop_overload", "unconditional drop overload", failures.Dropped, "", 0, 0)
+	dropSome    = row(503, "DO", "drop_overload", "drop overload", failures.Dropped, "", 0, 0)
 
-	noRoute:       {404, "NR", "route_not_found", "", failures.NoRoute, "", 0, 0},
-	noCluster:     {0, "NC", "cluster_not_found", "", failures.NoDestination, "", 0, 0},
-	noService:     {503, "UF", "upstream_reset_before_response_started{remote_connection_failure}", "", failures.NoService, "", 0, 0},
-	redirected:    {0, "", "direct_response", "", failures.Unknown, "", 0, 0},
-	configured:    {0, "", "direct_response", "", failures.ConfiguredAnswer, "", 0, 0},
-	refusedConfig: {500, "NFCF", "config_refused", "this waypoint cannot honour its configuration; see its log and /census", failures.RefusedConfig, "", 0, 0},
+	// There is no place for the request to go to.
+	noRoute       = row(404, "NR", "route_not_found", "", failures.NoRoute, "", 0, 0)
+	noCluster     = row(0, "NC", "cluster_not_found", "", failures.NoDestination, "", 0, 0)
+	noService     = row(503, "UF", "upstream_reset_before_response_started{remote_connection_failure}", "", failures.NoService, "", 0, 0)
+	redirected    = row(0, "", "direct_response", "", failures.Unknown, "", 0, 0)
+	configured    = row(0, "", "direct_response", "", failures.ConfiguredAnswer, "", 0, 0)
+	refusedConfig = row(500, "NFCF", "config_refused", "this waypoint cannot honour its configuration; see its log and /census", failures.RefusedConfig, "", 0, 0)
 
-	headSlow:       {408, "", "request_header_timeout", "request header timeout", failures.SlowClient, "", 0, 0},
-	noHost:         {400, "", "missing_host_header", "", failures.BadRequest, "it has no Host", 0, 0},
-	badAuthority:   {400, "DPE", "invalid_authority", "", failures.BadRequest, "its authority is not host[:port]", 0, 0},
-	noPath:         {404, "", "missing_path_rejected", "", failures.BadRequest, "it has no path", 0, 0},
-	relativePath:   {404, "", "absolute_path_rejected", "", failures.BadRequest, "its path does not begin with /", 0, 0},
-	badPath:        {400, "", "path_normalization_failed", "", failures.BadRequest, "its path has characters, or escaped slashes, that are not taken", 0, 0},
-	escapedPath:    {307, "", "path_normalization_failed", "", failures.Unknown, "", 0, 0},
-	upgradeRefused: {403, "", "upgrade_failed", "", failures.UpgradeRefused, "", 0, 0},
-	strictHeader:   {400, "IH", "request_headers_failed_strict_check", "", failures.BadRequest, "", 0, 0},
-	overloaded:     {503, "OM", "overload", "overload", failures.Overload, "", 0, 0},
-	brokenFilter:   {500, "", "filter_error", "", failures.FilterFailed, "", 0, 0},
+	// The request is not one that is taken.
+	headSlow       = row(408, "", "request_header_timeout", "request header timeout", failures.SlowClient, "", 0, 0)
+	noHost         = row(400, "", "missing_host_header", "", failures.BadRequest, "it has no Host", 0, 0)
+	badAuthority   = row(400, "DPE", "invalid_authority", "", failures.BadRequest, "its authority is not host[:port]", 0, 0)
+	noPath         = row(404, "", "missing_path_rejected", "", failures.BadRequest, "it has no path", 0, 0)
+	relativePath   = row(404, "", "absolute_path_rejected", "", failures.BadRequest, "its path does not begin with /", 0, 0)
+	badPath        = row(400, "", "path_normalization_failed", "", failures.BadRequest, "its path has characters, or escaped slashes, that are not taken", 0, 0)
+	escapedPath    = row(307, "", "path_normalization_failed", "", failures.Unknown, "", 0, 0)
+	upgradeRefused = row(403, "", "upgrade_failed", "", failures.UpgradeRefused, "", 0, 0)
+	strictHeader   = row(400, "IH", "request_headers_failed_strict_check", "", failures.BadRequest, "", 0, 0)
+	overloaded     = row(503, "OM", "overload", "overload", failures.Overload, "", 0, 0)
+	brokenFilter   = row(500, "", "filter_error", "", failures.FilterFailed, "", 0, 0)
 
-	clientReset: {0, "DR", "http2.remote_reset", "", failures.NoAnswer, "", 0, 0},
-	clientLeft:  {0, "DC", "downstream_remote_disconnect", "", failures.NoAnswer, "", 0, 0},
+	// The client gave up. Nobody gets an answer.
+	clientReset = row(0, "DR", "http2.remote_reset", "", failures.NoAnswer, "", 0, 0)
+	clientLeft  = row(0, "DC", "downstream_remote_disconnect", "", failures.NoAnswer, "", 0, 0)
+)
+
+// endings are all rows of the table.
+var endings []*ending
+
+// row makes an ending. flag is the short name of its response flag.
+func row(status int, flag, details, text string, cause failures.Cause, more string, kind kind, retry route.RetryOn) *ending {
+	f, err := telemetry.ParseFlag(flag)
+	if err != nil && flag != "" {
+		panic(err)
+	}
+	k := &ending{status, f, details, text, cause, more, kind, retry}
+	endings = append(endings, k)
+	return k
 }
 
-// flags are the response flags of rows.
-var flags = func() (f [endings]telemetry.Flag) {
-	for k, row := range rows {
-		if row.flag == "" {
-			continue
-		}
-		var err error
-		if f[k], err = telemetry.ParseFlag(row.flag); err != nil {
-			panic(err)
-		}
-	}
-	return f
-}()
-
-func (k ending) is(what kind) bool { return rows[k].kind&what != 0 }
+func (k *ending) is(what kind) bool { return k != nil && k.kind&what != 0 }
 
 // reply is the answer that the client gets.
-func (k ending) reply() filter.Reply {
-	r := &rows[k]
-	if r.details == "{}" {
+func (k *ending) reply() filter.Reply {
+	if k.details == "{}" {
 		return k.reset("", false)
 	}
-	a := filter.Reply{Status: r.status, Flag: flags[k], Details: r.details, Body: r.text, Cause: r.cause}
+	a := filter.Reply{Status: k.status, Flag: k.flag, Details: k.details, Body: k.text, Cause: k.cause}
 	if !k.is(timeout) {
-		a.Why = r.more
+		a.Why = k.more
 	}
 	return a
 }
 
 // because is reply with words of somebody else for the log of failures.
-func (k ending) because(why string) filter.Reply {
+func (k *ending) because(why string) filter.Reply {
 	r := k.reply()
 	r.Why = why
 	return r
 }
 
 // reset is the answer for an attempt that was reset. transport is the error of its connection, if there was one; retried: others came before it.
-func (k ending) reset(transport string, retried bool) filter.Reply {
-	r := &rows[k]
-	said, details := "reset reason: ", r.text
+func (k *ending) reset(transport string, retried bool) filter.Reply {
+	said, details := "reset reason: ", k.text
 	if retried {
 		said = "retried and the latest reset reason: "
 	}
@@ -210,17 +156,17 @@ func (k ending) reset(transport string, retried bool) filter.Reply {
 		details += "|" + transport
 	}
 	return filter.Reply{
-		Status: r.status, Flag: flags[k], Cause: r.cause, Details: resetDetails("before", details),
-		Body: "upstream connect error or disconnect/reset before headers. " + said + r.text,
+		Status: k.status, Flag: k.flag, Cause: k.cause, Details: resetDetails("before", details),
+		Body: "upstream connect error or disconnect/reset before headers. " + said + k.text,
 	}
 }
 
 // late are the details of an attempt that was reset when its answer had begun.
-func (k ending) late() string {
-	if r := &rows[k]; r.details != "{}" {
-		return r.details
+func (k *ending) late() string {
+	if k.details != "{}" {
+		return k.details
 	}
-	return resetDetails("after", rows[k].text)
+	return resetDetails("after", k.text)
 }
 
 func resetDetails(when, reason string) string {
@@ -235,17 +181,17 @@ func (e *exchange) malformed(m *message.Malformed) filter.Reply {
 	if m.Status == http.StatusNotFound {
 		r.Body = ""
 	}
-	if m.Details == rows[noHost].details { // Envoy's connection manager finds that out, not its codec
+	if m.Details == noHost.details { // Envoy's connection manager finds that out, not its codec
 		r.Body, r.Flag = "", telemetry.FlagNone
 	}
 	if m.Status == http.StatusServiceUnavailable { // the head is well, and there is no memory for it
-		r.Flag, r.Cause = flags[overloaded], failures.Overload
+		r.Flag, r.Cause = overloaded.flag, failures.Overload
 	}
 	return r
 }
 
 // tooLate is the answer for a timeout.
-func (e *exchange) tooLate(k ending) filter.Reply {
+func (e *exchange) tooLate(k *ending) filter.Reply {
 	e.more().timeout = k
 	r := k.reply()
 	if k.is(ofStream) && k != requestSlow && e.sentAfter() > 0 {
@@ -256,7 +202,7 @@ func (e *exchange) tooLate(k ending) filter.Reply {
 
 // failure is an attempt that gave no answer for the client.
 type failure struct {
-	ending
+	*ending
 	transport string // the connection's error, as logs have it
 
 	stale  bool          // a kept connection ended before a byte of the answer
@@ -283,13 +229,13 @@ func (e *exchange) again(f *failure) bool {
 		s.sentAgain = true
 		e.env.Stats.Retries.Add(1)
 		return true
-	case s.on&rows[f.ending].retry == 0 || !e.mayRetry():
+	case s.on&f.retry == 0 || !e.mayRetry():
 		return false
 	}
 	e.env.Stats.Retries.Add(1)
 	e.Wait(s.pause(e.number))
 	e.waited()
-	if passed := e.timedOut(); passed != noEnding { // which is then what the request failed of
+	if passed := e.timedOut(); passed != nil { // which is then what the request failed of
 		f.ending = passed
 		return false
 	}
@@ -376,7 +322,7 @@ func (e *exchange) giveUp(f *failure) {
 		r = *e.whyWithdrawn()
 	case f.is(timeout):
 		r = e.tooLate(f.ending)
-	case rows[f.ending].details == "{}":
+	case f.details == "{}":
 		r = f.reset(f.transport, e.number > 0)
 	default:
 		r = f.reply()
@@ -406,12 +352,12 @@ func (e *exchange) cutOff(err error) {
 		t := e.more()
 		t.cause = failures.CutOff
 		if why.is(timeout) {
-			t.cause, t.timeout = rows[why].cause, why
+			t.cause, t.timeout = why.cause, why
 		}
 		if why == terminated && e.lease.Stream.Version() != message.HTTP2 {
 			why = protocolError // HTTP/1.1 says how a body ends, and it did not
 		}
-		e.note(flags[why], why.late())
+		e.note(why.flag, why.late())
 	}
 	e.lease.Stream.Reset(message.Cancel)
 	e.down.Reset(message.InternalError)
@@ -437,7 +383,7 @@ func (e *exchange) left() {
 	if why := e.gone.Load(); e.down.Version() == message.HTTP2 && why.Remote && !why.Lost {
 		k = clientReset
 	}
-	e.note(flags[k], rows[k].details)
+	e.note(k.flag, k.details)
 }
 
 // note tells the record how the request has ended.

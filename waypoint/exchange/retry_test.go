@@ -16,14 +16,14 @@ import (
 const istiodDefault = "connect-failure,refused-stream,unavailable,cancelled,retriable-status-codes"
 
 func TestWhichResetsAreTriedAgain(t *testing.T) {
-	any := []ending{cannotConnect, connectTimeout, refusedStream, remoteReset, localReset, terminated, protocolError, tryTimeout, tryIdle}
-	for on, want := range map[string][]ending{
+	any := []*ending{cannotConnect, connectTimeout, refusedStream, remoteReset, localReset, terminated, protocolError, tryTimeout, tryIdle}
+	for on, want := range map[string][]*ending{
 		istiodDefault: {cannotConnect, connectTimeout, refusedStream}, "5xx": any, "gateway-error": any, "reset": any, "retriable-4xx": nil, "": nil,
 	} {
 		s := &retries{on: route.ParseRetryOn(on), max: 2}
-		for k := range endings {
-			if got := s.on&rows[k].retry != 0; got != slices.Contains(want, k) {
-				t.Errorf("%q: %s %s: %v", on, rows[k].details, rows[k].text, got)
+		for _, k := range endings {
+			if got := s.on&k.retry != 0; got != slices.Contains(want, k) {
+				t.Errorf("%q: %s %s: %v", on, k.details, k.text, got)
 			}
 		}
 	}
@@ -239,7 +239,7 @@ func TestHowManyRetriesHeadersAskFor(t *testing.T) {
 func TestRequestThatCannotBeWritten(t *testing.T) {
 	for _, c := range []struct {
 		err    error
-		passed ending
+		passed *ending
 		gone   bool
 		want   string
 	}{
@@ -256,7 +256,7 @@ func TestRequestThatCannotBeWritten(t *testing.T) {
 		}
 		got := ""
 		if f := a.unsent(c.err); f != nil {
-			got = rows[f.ending].text + map[bool]string{true: ", unsent"}[f.unsent]
+			got = f.text + map[bool]string{true: ", unsent"}[f.unsent]
 		}
 		if got != c.want {
 			t.Errorf("%+v: %q", c, got)
