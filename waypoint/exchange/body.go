@@ -133,27 +133,18 @@ func (b *requestBody) took(p []byte, err error) (_ []byte, failed error) {
 	if !b.comes() { // else they are counted where a filter takes them
 		b.e.rec.BytesReceived += uint64(len(p))
 	}
-	var trailers *header.Fields
-	if err == io.EOF {
-		trailers = b.last(b.source().Trailer())
-	}
-	if len(b.list) > 0 {
-		if p, failed = b.pass(0, p, trailers); failed != nil {
-			return nil, failed
-		}
+	if p, failed = b.through(p, err == io.EOF, b.source()); failed != nil {
+		return nil, failed
 	}
 	for _, c := range b.copies {
-		c.put(p)
-	}
-	if err == io.EOF {
-		b.end(trailers)
-		for _, c := range b.copies {
+		if c.put(p); b.complete {
 			c.end(b.trailer)
 		}
-	} else if err != nil {
-		return p, err
 	}
-	return p, nil
+	if err == io.EOF {
+		return p, nil
+	}
+	return p, err
 }
 
 // sendAhead is the pump's first step: what was read ahead goes first. true: that was all of the body. What is too much for another attempt is

@@ -75,22 +75,13 @@ func (t *taken) Read(p []byte) (int, error) {
 		n, err := t.from.Read(p)
 		t.read += uint64(n) //nolint:gosec // never negative
 		t.came()
-		var trailers *header.Fields
-		if err == io.EOF {
-			trailers = t.last(t.from.Trailer())
-		} else if err != nil {
+		if err != nil && err != io.EOF {
 			t.failed = err
 			t.broke.Store(!t.over.Load())
 			continue
 		}
-		out, failed := t.pass(0, p[:n], trailers)
-		if failed != nil {
-			t.failed = failed
-			continue
-		}
-		if err == io.EOF {
-			t.end(trailers)
-		}
+		var out []byte
+		out, t.failed = t.through(p[:n], err == io.EOF, t.from)
 		if n = copy(p, out); n < len(out) { // then it is the filter's memory
 			t.kept = append([]byte(nil), out[n:]...)
 		}

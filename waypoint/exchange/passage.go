@@ -50,6 +50,21 @@ func (p *passage) pass(from int, piece []byte, trailers *header.Fields) (_ []byt
 	return piece, nil
 }
 
+// through gives what a Read of from has given to all filters, and returns what is left of it. eof: the body ends with it.
+func (p *passage) through(piece []byte, eof bool, from source) (_ []byte, err error) {
+	var trailers *header.Fields
+	if eof {
+		trailers = p.last(from.Trailer())
+	}
+	if len(p.list) > 0 {
+		piece, err = p.pass(0, piece, trailers)
+	}
+	if eof && err == nil {
+		p.end(trailers)
+	}
+	return piece, err
+}
+
 // longest is how much of the body is taken at a time.
 func (p *passage) longest() int64 {
 	if len(p.list) > 0 {
@@ -143,31 +158,24 @@ func (p *passage) readAhead(from source, limit int, budget *h2.Budget, came func
 
 // keep adds what a Read has given to what is kept, and notes the body's end.
 func (p *passage) keep(piece []byte, err error, from source, budget *h2.Budget) error {
-	var trailers *header.Fields
-	switch {
-	case err == io.EOF:
-		trailers = p.last(from.Trailer())
-	case err != nil:
+	if err != nil && err != io.EOF {
 		return err
 	}
-	piece, failed := p.pass(0, piece, trailers)
-	if failed != nil {
-		return failed
+	if piece, err = p.through(piece, err == io.EOF, from); err != nil {
+		return err
 	}
 	if need := len(p.kept) + len(piece); need > cap(p.kept) {
 		// Counted twice, since who asks for the body makes a message of it.
 		size := max(2*cap(p.kept), firstAhead, need)
 		more := 2*int64(size) - p.held
 		if !budget.Hold(more) {
+			p.complete, p.trailer = false, nil // what is kept is not all of it
 			return errNoRoom
 		}
 		p.held += more
 		p.kept = append(make([]byte, 0, size), p.kept...)
 	}
 	p.kept = append(p.kept, piece...)
-	if err == io.EOF {
-		p.end(trailers)
-	}
 	return nil
 }
 
