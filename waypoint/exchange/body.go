@@ -156,7 +156,7 @@ func (b *requestBody) sendAhead() (all bool) {
 	if b.complete {
 		b.e.complete(time.Since(b.e.rec.Start))
 	}
-	b.write(piece{bytes: b.kept}, b.complete)
+	b.write(message.Piece{Bytes: b.kept}, b.complete)
 	if len(b.kept) > replayLimit {
 		b.tooLong, b.kept = true, nil
 		b.unhold(b.e.env.Budget)
@@ -176,18 +176,11 @@ func (b *requestBody) pump() {
 		if p := recover(); p != nil { // of a filter that looks at bodies: it must not end the process, nor pass for a whole body
 			e.env.Logger.Error("a filter panicked on a request's body", "panic", p, "stack", string(debug.Stack()))
 			e.down.Reset(message.InternalError)
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			if b.sink != nil {
-				b.sink.Reset(message.InternalError)
-				b.sink = nil
-			}
+			b.resetSink(message.InternalError)
 		}
 	}()
 	if b.broken.Load() != nil { // in what was there at once
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		b.sink.Reset(message.Cancel)
+		b.resetSink(message.Cancel)
 		return
 	}
 	if b.sendAhead() {
@@ -196,11 +189,11 @@ func (b *requestBody) pump() {
 	keep := !b.tooLong && e.req.Upgrade == "" && b.mayFit()
 	for {
 		p, err := b.next()
-		out, err := b.took(p.bytes, err)
-		if len(p.bytes) > 0 {
+		out, err := b.took(p.Bytes, err)
+		if len(p.Bytes) > 0 {
 			e.touch()
 		}
-		p.bytes, p.changed = out, !same(out, p.bytes) // filters may have put other bytes in its place
+		p.Bytes = out
 		if n := len(out); n > 0 {
 			if keep && len(b.kept)+n <= replayLimit {
 				b.kept = append(b.kept, out...)
@@ -214,20 +207,26 @@ func (b *requestBody) pump() {
 			b.write(p, true)
 			return
 		case err != nil: // the client gave up, or broke the rules in mid-body
-			p.free()
+			p.Free()
 			if r, ok := errors.AsType[*message.ResetError](err); ok && r.Lost { // its connection ended within the request: it has gone like one that resets
 				e.leave(r)
 				e.down.Reset(message.Cancel) // nobody answers, and that is no error of ours
 			}
 			b.noteBroken(err)
-			b.mu.Lock()
-			if b.sink != nil {
-				b.sink.Reset(message.Cancel)
-			}
-			b.mu.Unlock()
+			b.resetSink(message.Cancel)
 			return
 		}
 		b.write(p, false)
+	}
+}
+
+// resetSink gives up the attempt in progress, if there is one still.
+func (b *requestBody) resetSink(code message.ResetCode) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.sink != nil {
+		b.sink.Reset(code)
+		b.sink = nil
 	}
 }
 
@@ -237,63 +236,29 @@ func (b *requestBody) mayFit() bool {
 	return err != nil || n <= replayLimit
 }
 
-// piece is some of the body: a block as it was received, or a copy in a lent buffer. Filters may have put other bytes in its place.
-type piece struct {
-	bytes   []byte
-	block   message.Block
-	buf     *[]byte
-	changed bool // bytes are not those of the block
-}
-
 // next waits for a piece. A client that takes its time costs a small buffer meanwhile, or none if its side has blocks to give.
-func (b *requestBody) next() (piece, error) {
+func (b *requestBody) next() (message.Piece, error) {
 	if b.comes() {
-		buf := copyBuffer(copySize)
-		n, err := b.detour.given.Read(*buf)
-		return piece{bytes: (*buf)[:n], buf: buf}, err
+		return message.ReadPiece(b.detour.given.Read, copySize)
 	}
-	if r, ok := b.e.down.(message.BlockReader); ok {
-		// A failure shows in Read.
-		if k, err := r.ReadBlock(b.longest()); err == nil && k != nil {
-			return piece{bytes: k.Bytes(), block: k}, nil
-		}
+	blocks, _ := b.e.down.(message.BlockReader)
+	if p, ok := message.TakeBlock(blocks, b.longest()); ok {
+		return p, nil
 	}
 	there, _ := b.e.down.Buffered()
-	buf := copyBuffer(there)
-	n, err := b.e.down.Read(*buf)
-	return piece{bytes: (*buf)[:n], buf: buf}, err
-}
-
-// send writes p to up, if there is anything in it, and frees it.
-func (p piece) send(up message.Stream) (err error) {
-	if p.block != nil && !p.changed {
-		return message.WriteBlock(up, p.block)
-	}
-	if len(p.bytes) > 0 {
-		_, err = up.Write(p.bytes)
-	}
-	p.free()
-	return err
-}
-
-func (p piece) free() {
-	if p.block != nil {
-		p.block.Free()
-	} else {
-		giveBack(p.buf)
-	}
+	return message.ReadPiece(b.e.down.Read, there)
 }
 
 // write sends to the attempt in progress, if there is one still. Its errors show on the attempt's reading side.
-func (b *requestBody) write(p piece, end bool) {
+func (b *requestBody) write(p message.Piece, end bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	up := b.sink
 	if up == nil {
-		p.free()
+		p.Free()
 		return
 	}
-	err := p.send(up)
+	err := p.Send(up)
 	switch {
 	case err != nil:
 	case end:

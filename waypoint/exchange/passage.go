@@ -8,6 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
 // passage is the way of one message's body through the filters that asked for it. A piece passes all of them before the next one is read.
@@ -65,6 +66,9 @@ func (p *passage) through(piece []byte, eof bool, from source) (_ []byte, err er
 	return piece, err
 }
 
+// copySize is the most that a filter gets at a time.
+const copySize = message.LargePiece
+
 // longest is how much of the body is taken at a time.
 func (p *passage) longest() int64 {
 	if len(p.list) > 0 {
@@ -110,7 +114,7 @@ func (p *passage) catchUp() error {
 		if err != nil {
 			return err
 		}
-		if out == nil && !same(changed, piece) {
+		if out == nil && !message.Same(changed, piece) {
 			out = append(make([]byte, 0, len(p.kept)), p.kept[:done]...)
 		}
 		if out != nil {
@@ -144,11 +148,11 @@ func (p *passage) readAhead(from source, limit int, budget *h2.Budget, came func
 		if full && (there > 0 || !all) {
 			break
 		}
-		buf := copyBuffer(there)
-		n, err := from.Read((*buf)[:min(len(*buf), max(limit-len(p.kept), 1))]) // of a full one only the end is left
-		came(n, err)
-		err = p.keep((*buf)[:n], err, from, budget)
-		giveBack(buf)
+		most := max(limit-len(p.kept), 1) // of a full one only the end is left
+		piece, err := message.ReadPiece(func(b []byte) (int, error) { return from.Read(b[:min(len(b), most)]) }, there)
+		came(len(piece.Bytes), err)
+		err = p.keep(piece.Bytes, err, from, budget)
+		piece.Free()
 		if err != nil {
 			return err
 		}
@@ -201,6 +205,3 @@ func (p *passage) unhold(budget *h2.Budget) {
 		p.held = 0
 	}
 }
-
-// same tells whether a filter has left a piece where it was.
-func same(a, b []byte) bool { return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0]) }

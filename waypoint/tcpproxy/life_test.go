@@ -377,7 +377,7 @@ func TestSideThatTakesNothing(t *testing.T) {
 	for _, c := range []struct {
 		prefix, text string
 		left         int
-	}{{"first", "second", 6}, {"", strings.Repeat("x", bufferSize+1), 1}, {"", "", 0}} {
+	}{{"first", "second", 6}, {"", strings.Repeat("x", message.LargePiece+1), 1}, {"", "", 0}} {
 		down, up, from := &deaf{}, &deaf{}, says{text: strings.NewReader(c.text)}
 		s := &Session{down: down, up: up}
 		s.oneWay(from, up, []byte(c.prefix), &s.received, func(err error) { t.Errorf("the other side is blamed: %v", err) })
