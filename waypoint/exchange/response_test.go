@@ -93,3 +93,33 @@ func TestTheLastByteHasItsOwnTime(t *testing.T) {
 		}
 	}
 }
+
+// socketed is an answer of HTTP/1.1 on a socket: it may be asked for blocks and has none, and does not know how much has come.
+type socketed struct {
+	again
+	left, reads int
+}
+
+func (s *socketed) Buffered() (int, bool) { return 0, s.left == 0 }
+
+func (s *socketed) ReadBlock(int64) (message.Block, error) { return nil, nil }
+
+func (s *socketed) Read(p []byte) (int, error) {
+	if s.left == 0 {
+		return 0, io.EOF
+	}
+	n := min(len(p), s.left)
+	s.left -= n
+	s.reads++
+	return n, nil
+}
+
+// Each read of a socket is a system call, so a long answer is not read through the small buffer in which a quiet one is waited for.
+func TestLongAnswerFromASocket(t *testing.T) {
+	const size = 1 << 20
+	e, up := &exchange{http: &program.HTTP{}, down: &slowly{}}, &socketed{left: size}
+	e.copyResponse(up)
+	if !e.ended || e.rec.BytesSent != size || up.reads > size/copySize+1 {
+		t.Errorf("%d bytes in %d reads; ended: %t", e.rec.BytesSent, up.reads, e.ended)
+	}
+}
