@@ -160,7 +160,7 @@ func (env *Env) Recheck() {
 			}
 			r, sure := env.refusesNow(a, now)
 			if !sure {
-				time.AfterFunc(finishing, func() { e.withdraw(generation, r) })
+				time.AfterFunc(finishing, func() { e.judge(generation, now, r) })
 				return
 			}
 			e.judge(generation, now, r)
@@ -188,7 +188,7 @@ func (e *exchange) underWay() (generation uint64, chains Chains, by *program.Cha
 			grace = 0
 		}
 		r := withdrawn.reply()
-		time.AfterFunc(grace, func() { e.withdraw(generation, &r) })
+		time.AfterFunc(grace, func() { e.judge(generation, nil, &r) })
 	}
 	if by = e.judged.Load(); by == nil {
 		by = e.chain
@@ -207,33 +207,23 @@ func (e *exchange) admissionOf(generation uint64) *Admission {
 	return e.admission()
 }
 
-// judge notes what a chain has said of the request with that generation.
-func (e *exchange) judge(generation uint64, by *program.Chain, r *filter.Reply) {
-	if r != nil {
-		e.withdraw(generation, r)
-		return
-	}
+// judge notes what a chain has said of the request with that generation. A refusal ends it, and the client gets that if no answer has begun.
+func (e *exchange) judge(generation uint64, by *program.Chain, refusal *filter.Reply) {
 	d := &e.deadlines
 	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.up != nil && d.generation == generation {
+	switch {
+	case d.up == nil || d.generation != generation:
+	case refusal == nil:
 		e.judged.Store(by)
-	}
-}
-
-// withdraw ends the request with that generation. The client gets r if no answer has begun.
-func (e *exchange) withdraw(generation uint64, r *filter.Reply) {
-	d := &e.deadlines
-	d.mu.Lock()
-	if d.up == nil || d.generation != generation {
-		d.mu.Unlock()
+	default:
+		e.refusal, d.passed = refusal, withdrawn
+		d.endWait()
 		return
 	}
-	e.refusal, d.passed = r, withdrawn
-	d.endWait()
+	d.mu.Unlock()
 }
 
-// whyWithdrawn is what withdraw was given.
+// whyWithdrawn is the refusal that has ended the request.
 func (e *exchange) whyWithdrawn() *filter.Reply {
 	e.deadlines.mu.Lock()
 	defer e.deadlines.mu.Unlock()
