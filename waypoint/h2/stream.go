@@ -126,7 +126,7 @@ func newStream(c *Conn, id uint32) *Stream {
 // Conn is the connection that carries the stream.
 func (s *Stream) Conn() *Conn { return s.c }
 
-// SetNote keeps something for whoever has the tunnel that the stream becomes: its Note returns it. It is set before [Stream.Tunnel].
+// SetNote keeps something for whoever has the tunnel that the stream becomes: its Note returns it. It is set before anybody else has the tunnel.
 func (s *Stream) SetNote(v any) { s.note = v }
 
 // Version is always HTTP/2.

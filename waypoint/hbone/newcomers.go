@@ -35,9 +35,7 @@ func (n *Newcomers) add(c net.Conn) *newcomer {
 	if n == nil || n.Max <= 0 {
 		return w
 	}
-	if a, ok := c.RemoteAddr().(*net.TCPAddr); ok {
-		w.from = a.AddrPort().Addr().Unmap()
-	}
+	w.from = AddrPort(c.RemoteAddr()).Addr()
 	n.mu.Lock()
 	if n.clients == nil {
 		n.clients = map[netip.Addr]*list.List{}

@@ -18,14 +18,12 @@ type Told struct {
 
 // ConnectTold is [Connect], and keeps what the answer told for [ToldOf].
 func ConnectTold(ctx context.Context, s *h2.Stream, authority string, headers []header.Field, usePost bool) (message.Conn, error) {
-	head := message.Head{Method: "CONNECT", Authority: authority}
-	if err := connect(ctx, s, &head, headers, usePost); err != nil {
-		return nil, err
-	}
-	if said := head.Fields.Value(header.Baggage); said != "" {
+	var head message.Head
+	conn, err := connect(ctx, s, &head, authority, headers, usePost)
+	if said := head.Fields.Value(header.Baggage); err == nil && said != "" {
 		s.SetNote(&Told{Baggage: strings.Clone(said), Identity: identityOf(s.Conn().Transport())})
 	}
-	return s.Tunnel(), nil
+	return conn, err
 }
 
 // identityOf is the peer's on a TLS connection, else empty.

@@ -3,9 +3,7 @@ package tunnel
 import (
 	"crypto/tls"
 	"fmt"
-	"net"
 	"net/http"
-	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -74,9 +72,9 @@ func (p *port) h2() h2.Options {
 
 // opened notes what a finished handshake proved, for all CONNECT requests of the connection.
 func (p *port) opened(c *hbone.Conn) {
-	remote := addrPort(c.Remote)
+	remote := hbone.AddrPort(c.Remote)
 	info := &filter.Conn{
-		ID: p.server.newID(), Local: addrPort(c.Local), Remote: remote, RemoteText: remote.String(), TLS: true,
+		ID: p.server.newID(), Local: hbone.AddrPort(c.Local), Remote: remote, RemoteText: remote.String(), TLS: true,
 		RequestedServerName: sniff.LowerName(c.TLS.ServerName), // a policy on it, and the log, see it as Envoy has it
 		Handshake:           &telemetry.TLS{State: &c.TLS},
 	}
@@ -155,13 +153,4 @@ func (s *Server) connections() (all []memory.Connection) {
 		}
 	}
 	return all
-}
-
-// addrPort is the address of a socket, not valid for anything else.
-func addrPort(a net.Addr) netip.AddrPort {
-	if t, ok := a.(*net.TCPAddr); ok {
-		ap := t.AddrPort()
-		return netip.AddrPortFrom(ap.Addr().Unmap(), ap.Port())
-	}
-	return netip.AddrPort{}
 }
