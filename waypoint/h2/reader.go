@@ -68,13 +68,16 @@ func (r *reader) init(c *Conn) {
 }
 
 // read runs until the connection ends and says why it did.
-func (c *Conn) read() error {
+func (c *Conn) read(prefix []byte) error {
 	small := make([]byte, smallRead)
 	buf := small
 	var large *readBuffer
 	have, quiet := 0, 0
 	for {
-		n, readErr := c.fill(buf, have)
+		n, readErr := copy(buf[have:], prefix), error(nil)
+		if prefix = prefix[n:]; n == 0 {
+			n, readErr = c.fill(buf, have)
+		}
 		have += n
 		used, err := c.batch(buf[:have])
 		if err != nil {
