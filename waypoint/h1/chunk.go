@@ -27,18 +27,20 @@ const (
 	inTrailers                   // after the last chunk's line; the section is not for this decoder
 )
 
-// skip takes the framing bytes at the front of b and returns how many. Afterwards data may be taken (state inData),
-// or the trailer section comes (inTrailers), or more bytes are needed.
-func (d *chunks) skip(b []byte) (int, error) {
-	for i, c := range b {
-		if d.state == inData || d.state == inTrailers {
-			return i, nil
+// next takes the framing bytes at the front of b, and up to most bytes of the data behind them. Without data, the trailer section comes
+// (inTrailers), or more bytes are needed.
+func (d *chunks) next(b []byte, most int) (data, rest []byte, err error) {
+	for ; d.state != inData; b = b[1:] {
+		if len(b) == 0 || d.state == inTrailers {
+			return nil, b, nil
 		}
-		if err := d.step(c); err != nil {
-			return i, err
+		if err := d.step(b[0]); err != nil {
+			return nil, b, err
 		}
 	}
-	return len(b), nil
+	n := int(min(int64(min(len(b), most)), d.left))
+	d.take(n)
+	return b[:n], b[n:], nil
 }
 
 // take says that n data bytes were taken.

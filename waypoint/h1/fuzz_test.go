@@ -252,22 +252,17 @@ func FuzzChunks(f *testing.F) {
 				piece := rest[:min(step, len(rest))]
 				rest = rest[len(piece):]
 				for len(piece) > 0 {
-					k, err := d.skip(piece)
+					data, left, err := d.next(piece, len(piece))
 					if err != nil {
 						return out, d.state, true
 					}
-					piece = piece[k:]
 					if d.state == inTrailers {
 						return out, d.state, false
 					}
 					if d.left < 0 {
 						t.Fatal("negative chunk")
 					}
-					if d.state == inData {
-						n := int(min(d.left, int64(len(piece))))
-						out, piece = append(out, piece[:n]...), piece[n:]
-						d.take(n)
-					}
+					out, piece = append(out, data...), left
 				}
 			}
 			return out, d.state, false

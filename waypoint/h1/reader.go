@@ -86,6 +86,19 @@ func (r *reader) release() {
 	}
 }
 
+// section returns the head or the trailers that u begins with; nil without an error: more has to come. See scan for seen.
+func (r *reader) section(u []byte, seen *int) ([]byte, error) {
+	switch end, bareLF := scan(u, seen); {
+	case bareLF:
+		return nil, bad("a line ends with LF alone")
+	case end > 0:
+		return u[:end], nil
+	case len(u) > r.lim.mostRaw():
+		return nil, message.HeadTooLong("http1", r.lim.MaxHeadBytes)
+	}
+	return nil, nil
+}
+
 // head waits for a whole head and returns its bytes, which stay valid until the next use of the buffer; skip takes them.
 // check looks at an incomplete head once, when its first line has come, to refuse early what may never end.
 func (r *reader) head(check func([]byte) error) ([]byte, error) {
@@ -93,14 +106,8 @@ func (r *reader) head(check func([]byte) error) ([]byte, error) {
 	r.scanned = 0
 	for {
 		u, before := r.unread(), seen
-		end, bareLF := scan(u, &seen)
-		switch {
-		case bareLF:
-			return nil, bad("a line ends with LF alone")
-		case end > 0:
-			return u[:end], nil
-		case len(u) > r.lim.mostRaw():
-			return nil, message.HeadTooLong("http1", r.lim.MaxHeadBytes)
+		if whole, err := r.section(u, &seen); whole != nil || err != nil {
+			return whole, err
 		}
 		if !checked && bytes.IndexByte(u[before:], '\n') >= 0 {
 			checked = true
@@ -168,14 +175,8 @@ func (r *reader) read(p []byte) (n int, err error) {
 	}
 	switch r.kind {
 	case fixed:
-		if int64(len(p)) > r.left {
-			p = p[:r.left]
-		}
-		if n, err = r.some(p); err != nil {
+		if n, err = r.some(p[:min(int64(len(p)), r.left)]); err != nil {
 			return 0, r.fail(cutOff(err))
-		}
-		if r.left -= int64(n); r.left == 0 {
-			r.finish()
 		}
 	case untilEOF:
 		if n, err = r.some(p); err == io.EOF {
@@ -189,8 +190,18 @@ func (r *reader) read(p []byte) (n int, err error) {
 			return 0, err
 		}
 	}
-	r.begun.Store(true)
+	r.gave(n)
 	return n, nil
+}
+
+// gave notes that the caller gets n bytes of the body.
+func (r *reader) gave(n int) {
+	if r.kind == fixed && !r.wire.Load() {
+		if r.left -= int64(n); r.left == 0 {
+			r.finish()
+		}
+	}
+	r.begun.Store(true)
 }
 
 // block gives body bytes as the connection has received them; nil: read has to be used, be it for its error.
@@ -212,17 +223,10 @@ func (r *reader) block(limit int64) message.Block {
 	if b == nil || err != nil {
 		return nil
 	}
-	n := len(b.Bytes())
-	switch {
-	case r.wire.Load():
-	case r.kind == fixed:
-		if r.left -= int64(n); r.left == 0 {
-			r.finish()
-		}
-	case r.kind == chunked:
-		r.chunk.take(n)
+	if r.kind == chunked && !r.wire.Load() {
+		r.chunk.take(len(b.Bytes()))
 	}
-	r.begun.Store(true)
+	r.gave(len(b.Bytes()))
 	return b
 }
 
@@ -242,25 +246,18 @@ func (r *reader) some(p []byte) (int, error) {
 func (r *reader) readChunks(p []byte) (n int, err error) {
 	for {
 		b := r.buffer()
-		for {
-			k, err := r.chunk.skip(b.unread())
-			b.pos += k
-			if err != nil {
-				_ = r.fail(err) // returned below, or by the next call
-				break
-			}
-			if r.chunk.state == inTrailers {
-				r.readTrailers(n == 0)
-				break
-			}
-			k = int(min(int64(len(p)-n), r.chunk.left, int64(len(b.unread()))))
-			if r.chunk.state != inData || k == 0 {
-				break
-			}
-			copy(p[n:], b.data[b.pos:b.pos+k])
-			b.pos += k
-			n += k
-			r.chunk.take(k)
+		for more := true; more; {
+			var data, rest []byte
+			data, rest, err = r.chunk.next(b.unread(), len(p)-n)
+			b.pos = len(b.data) - len(rest)
+			n += copy(p[n:], data)
+			more = len(data) > 0
+		}
+		if r.chunk.state == inTrailers {
+			err = r.readTrailers(n == 0)
+		}
+		if err != nil {
+			_ = r.fail(err) // returned below, or by the next call
 		}
 		r.release()
 		switch {
@@ -282,39 +279,25 @@ func (r *reader) readChunks(p []byte) (n int, err error) {
 	}
 }
 
-// readTrailers takes the trailer section if it is there, or may be waited for. The outcome is in r.err.
-func (r *reader) readTrailers(wait bool) {
+// readTrailers takes the trailer section, and with it ends the body, if it is there or may be waited for.
+func (r *reader) readTrailers(wait bool) error {
 	for {
-		u := r.buf.unread()
-		end, bareLF := scan(u, &r.seen)
-		switch {
-		case bareLF:
-			_ = r.fail(bad("a line ends with LF alone"))
-			return
-		case end > 0:
-			if err := r.parseTrailers(u[:end]); err != nil {
-				_ = r.fail(err)
-				return
-			}
-			r.buf.pos += end
-			r.finish()
-			return
-		case len(u) > r.lim.mostRaw():
-			_ = r.fail(message.HeadTooLong("http1", r.lim.MaxHeadBytes))
-			return
-		case !wait:
-			return
+		u, err := r.section(r.unread(), &r.seen)
+		if u != nil {
+			return r.takeTrailers(u)
+		}
+		if err != nil || !wait {
+			return err
 		}
 		if err := r.fill(); err != nil {
-			_ = r.fail(cutOff(err))
-			return
+			return cutOff(err)
 		}
 	}
 }
 
-// parseTrailers checks a trailer section. A field that would change the framing or the routing of a request after the fact is
+// takeTrailers checks a trailer section. A field that would change the framing or the routing of a request after the fact is
 // refused (RFC 9110, 6.5.1). The others are dropped, as by Envoy without enable_trailers, which istiod never sets.
-func (r *reader) parseTrailers(u []byte) (err error) {
+func (r *reader) takeTrailers(u []byte) (err error) {
 	if r.buf.lines, err = parseLines(u, 0, r.buf.lines[:0], 0, r.lim); err != nil {
 		return err
 	}
@@ -327,15 +310,14 @@ func (r *reader) parseTrailers(u []byte) (err error) {
 			}
 		}
 	}
+	r.buf.pos += len(u)
+	r.finish()
 	return nil
 }
 
 // buffered is Stream.Buffered.
 func (r *reader) buffered() (n int, complete bool) {
-	var u []byte
-	if r.buf != nil {
-		u = r.buf.unread()
-	}
+	u := r.unread()
 	switch {
 	case r.wire.Load():
 		return len(u), false
@@ -348,20 +330,14 @@ func (r *reader) buffered() (n int, complete bool) {
 		return len(u), false
 	}
 	for d := r.chunk; ; {
-		k, err := d.skip(u)
-		if u = u[k:]; err != nil {
-			return n, false
-		}
+		data, rest, _ := d.next(u, len(u)) // an error is for read
 		if d.state == inTrailers {
-			seen := 0
-			end, _ := scan(u, &seen)
+			end, _ := scan(rest, new(int))
 			return n, end > 0
 		}
-		if k = int(min(d.left, int64(len(u)))); d.state != inData || k == 0 {
+		if len(data) == 0 {
 			return n, false
 		}
-		u = u[k:]
-		n += k
-		d.take(k)
+		n, u = n+len(data), rest
 	}
 }
