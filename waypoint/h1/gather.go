@@ -1,11 +1,6 @@
 package h1
 
-import (
-	"bytes"
-	"net/http"
-
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
-)
+import "bytes"
 
 // mostSetAside is how long the beginning of a head may be to be set aside. A longer one keeps its buffer: it will hardly be one of thousands.
 const mostSetAside = 1 << 10
@@ -39,9 +34,7 @@ func (c *ServerConn) Begun() bool { return c.begun != nil }
 // Gather takes what has come since Ready said no, and waits if that is nothing. false: no more will come, and Next or ReadHead says why.
 func (c *ServerConn) Gather() bool {
 	c.restore()
-	b := c.s.in.buffer()
-	n, err := readSome(c.s.in.conn, b.data[len(b.data):cap(b.data)])
-	b.data = b.data[:len(b.data)+n]
+	err := c.s.in.buffer().fill(c.s.in.conn) // it need not grow: what is set aside is short
 	if err != nil {
 		c.s.in.release()
 	}
@@ -62,15 +55,6 @@ func (s *ServerStream) refusable(u []byte) bool {
 	if bytes.IndexByte(u, '\n') < 0 {
 		return false
 	}
-	_, err := s.firstLine(u)
+	_, _, _, err := requestLine(u, s.opts.AcceptHTTP10)
 	return err != nil
-}
-
-// firstLine looks at the first line of a head that is not whole, and may never be.
-func (s *ServerStream) firstLine(u []byte) (method string, err error) {
-	method, _, v, err := requestLine(u)
-	if err == nil && v == message.HTTP10 && !s.in.lim.AcceptHTTP10 {
-		err = malformed(http.StatusUpgradeRequired, detailLowVersion, "HTTP/1.0")
-	}
-	return method, err
 }

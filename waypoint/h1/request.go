@@ -15,13 +15,10 @@ import (
 // with its parts. On an error h has the method, if that much was legible: the answer to HEAD has no body.
 func parseRequest(b []byte, buf *buffer, h *message.Head, l *Options) (framing, error) {
 	var fr framing
-	method, target, version, err := requestLine(b)
+	method, target, version, err := requestLine(b, l.AcceptHTTP10)
 	h.Method = method
 	if err != nil {
 		return fr, err
-	}
-	if version == message.HTTP10 && !l.AcceptHTTP10 {
-		return fr, malformed(http.StatusUpgradeRequired, detailLowVersion, "HTTP/1.0")
 	}
 	fr.version = version
 
@@ -46,7 +43,7 @@ func parseRequest(b []byte, buf *buffer, h *message.Head, l *Options) (framing, 
 
 // requestLine splits and checks the first line of b, which has all of it: method SP target SP version CRLF, with exactly one
 // space between (Envoy takes tabs and several spaces). target is where the target stands in b.
-func requestLine(b []byte) (method string, target [2]int, v message.Version, err error) {
+func requestLine(b []byte, acceptHTTP10 bool) (method string, target [2]int, v message.Version, err error) {
 	eol := bytes.IndexByte(b, '\n')
 	if eol < 1 || b[eol-1] != '\r' {
 		return "", target, 0, bad("the request line ends with LF alone")
@@ -59,23 +56,19 @@ func requestLine(b []byte) (method string, target [2]int, v message.Version, err
 	if method = knownMethod(text[:sp]); method == "" {
 		return "", target, 0, bad("unknown method")
 	}
-	rest := text[sp+1:]
-	sp2 := bytes.IndexByte(rest, ' ')
-	if sp2 < 0 {
-		if !visible(rest) {
-			return method, target, 0, malformed(http.StatusBadRequest, detailInvalidURL, "an illegal character in the target")
-		}
-		return method, target, 0, malformed(http.StatusUpgradeRequired, detailLowVersion, "HTTP/0.9")
-	}
-	if !visible(rest[:sp2]) {
+	path, version, versioned := bytes.Cut(text[sp+1:], []byte(" "))
+	target = [2]int{sp + 1, sp + 1 + len(path)}
+	switch {
+	case !visible(path):
 		return method, target, 0, malformed(http.StatusBadRequest, detailInvalidURL, "an illegal character in the target")
-	}
-	target = [2]int{sp + 1, sp + 1 + sp2}
-	switch version := rest[sp2+1:]; {
+	case !versioned:
+		return method, target, 0, malformed(http.StatusUpgradeRequired, detailLowVersion, "HTTP/0.9")
 	case string(version) == "HTTP/1.1":
 		return method, target, message.HTTP11, nil
-	case string(version) == "HTTP/1.0":
+	case string(version) == "HTTP/1.0" && acceptHTTP10:
 		return method, target, message.HTTP10, nil
+	case string(version) == "HTTP/1.0":
+		return method, target, 0, malformed(http.StatusUpgradeRequired, detailLowVersion, "HTTP/1.0")
 	case len(version) == len("HTTP/1.1") && string(version[:5]) == "HTTP/" && digit(version[5]) && version[6] == '.' && digit(version[7]):
 		return method, target, 0, malformed(http.StatusUpgradeRequired, detailLowVersion, "a version other than HTTP/1.1")
 	default:

@@ -95,7 +95,7 @@ func (s *ServerStream) ReadHead(h *message.Head) (end bool, err error) {
 // head waits for a whole head. One empty line before it is skipped (RFC 9112, 2.2).
 func (s *ServerStream) head(h *message.Head) ([]byte, error) {
 	check := func(u []byte) (err error) {
-		h.Method, err = s.firstLine(u)
+		h.Method, _, _, err = requestLine(u, s.opts.AcceptHTTP10)
 		return err
 	}
 	b, err := s.in.head(check)
