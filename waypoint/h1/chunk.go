@@ -1,5 +1,7 @@
 package h1
 
+import "github.com/gowaypoint/gowaypoint/waypoint/header"
+
 // chunks decodes the chunked coding (RFC 9112, 7.1) over whatever bytes are there. It is a value: a copy can look ahead.
 //
 //	┌─ size line ──────────┐      ┌─ data ─┐
@@ -58,11 +60,11 @@ func (d *chunks) step(c byte) error {
 	}
 	switch d.state {
 	case atSize, inSize:
-		if v, ok := unhex(c); ok {
+		if v := header.Unhex(c); v < 16 {
 			if d.digits++; d.digits > 15 { // the sixteenth could make a negative number
 				return bad("a chunk size is too long")
 			}
-			d.left = d.left<<4 | v
+			d.left = d.left<<4 | int64(v)
 			d.state = inSize
 			return nil
 		}
@@ -127,16 +129,4 @@ func (d *chunks) endLine(c byte) error {
 		return bad("the chunk-size lines are much longer than the data")
 	}
 	return nil
-}
-
-func unhex(c byte) (int64, bool) {
-	switch {
-	case digit(c):
-		return int64(c - '0'), true
-	case c >= 'a' && c <= 'f':
-		return int64(c-'a') + 10, true
-	case c >= 'A' && c <= 'F':
-		return int64(c-'A') + 10, true
-	}
-	return 0, false
 }

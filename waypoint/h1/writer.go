@@ -44,17 +44,10 @@ type headWriter struct {
 func (w *headWriter) fields(f *header.Fields) {
 	for i := range f.All() {
 		e := f.At(i)
-		switch e.ID {
-		case header.Host, header.Connection, header.KeepAlive, header.ProxyConnection, header.TransferEncoding,
-			header.Upgrade, header.ContentLength:
+		if e.Framing() || e.ID == header.ContentLength {
 			continue
-		case header.TE:
-			if e.Value != "trailers" {
-				continue
-			}
-		case header.Other:
-			w.bad = w.bad || !header.ValidName(e.Name)
 		}
+		w.bad = w.bad || e.ID == header.Other && !header.ValidName(e.Name)
 		w.field(e.Name, e.Value)
 	}
 }

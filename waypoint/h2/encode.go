@@ -93,17 +93,8 @@ func (e *headEncoder) fields(f *header.Fields, noLength bool) {
 	list := f.All()
 	for i := range list {
 		l := &list[i]
-		switch l.ID {
-		case header.Connection, header.KeepAlive, header.ProxyConnection, header.TransferEncoding, header.Upgrade, header.Host:
-			continue // framing of HTTP/1.1, and what :authority says
-		case header.TE:
-			if l.Value != "trailers" {
-				continue // RFC 9113, 8.2.2
-			}
-		case header.ContentLength:
-			if noLength {
-				continue
-			}
+		if l.Framing() || noLength && l.ID == header.ContentLength {
+			continue
 		}
 		if strings.HasPrefix(l.Name, ":") {
 			continue // would be read as a pseudo-header

@@ -77,3 +77,16 @@ func ParseLength(s string) (int64, bool) {
 	}
 	return int64(n), n < 1<<63
 }
+
+// Unhex is the value of a hexadecimal digit; 16: it is none.
+func Unhex(c byte) byte {
+	switch {
+	case '0' <= c && c <= '9':
+		return c - '0'
+	case 'a' <= c && c <= 'f':
+		return c - 'a' + 10
+	case 'A' <= c && c <= 'F':
+		return c - 'A' + 10
+	}
+	return 16
+}

@@ -7,6 +7,16 @@ type Field struct {
 	ID    ID
 }
 
+// is tells whether a line has the name, whose ID is given.
+func (f *Field) is(id ID, name string) bool { return f.ID == id && (id != Other || f.Name == name) }
+
+// Framing tells whether a line is one that codecs never write as it is, since it is about one connection or says what Head.Authority does. Of TE only
+// "trailers" passes (RFC 9110, 7.6.1; RFC 9113, 8.2.2).
+func (f *Field) Framing() bool {
+	const framing Set = 1<<Host | 1<<Connection | 1<<KeepAlive | 1<<ProxyConnection | 1<<TransferEncoding | 1<<Upgrade
+	return framing.Has(f.ID) || f.ID == TE && f.Value != "trailers"
+}
+
 // Fields is an ordered list of fields. The zero value is empty and ready for use.
 type Fields struct {
 	list []Field
@@ -121,7 +131,7 @@ func (f *Fields) Nth(name string, i int) (value string, ok bool) {
 	}
 	for k := range f.list {
 		e := &f.list[k]
-		if e.ID != id || id == Other && e.Name != name {
+		if !e.is(id, name) {
 			continue
 		}
 		if i == 0 {
@@ -140,7 +150,7 @@ func (f *Fields) Joined(name string) (value string, ok bool) {
 	}
 	for k := range f.list {
 		switch e := &f.list[k]; {
-		case e.ID != id || id == Other && e.Name != name:
+		case !e.is(id, name):
 		case ok:
 			value += "," + e.Value
 		default:
@@ -155,35 +165,23 @@ func (f *Fields) Get(name string) (value string, ok bool) { return f.Nth(name, 0
 
 // Set makes value the only value of a well-known name: the first line is overwritten in place, others are removed; without a
 // line, one is added at the end.
-func (f *Fields) Set(id ID, value string) {
-	if !f.some.Has(id) {
-		f.AppendID(id, value)
-		return
-	}
-	for i := range f.list {
-		if f.list[i].ID == id {
-			f.list[i].Value = value
-			f.deleteFrom(i+1, func(e *Field) bool { return e.ID == id })
-			return
-		}
-	}
-}
+func (f *Fields) Set(id ID, value string) { f.set(id, names[id], value) }
 
 // SetName is [Fields.Set] for any lower-case name.
-func (f *Fields) SetName(name, value string) {
-	if id := Lookup(name); id != Other {
-		f.Set(id, value)
-		return
-	}
-	for i := range f.list {
-		if f.list[i].Name == name {
-			f.list[i].Value = value
-			f.deleteFrom(i+1, func(e *Field) bool { return e.Name == name })
-			return
+func (f *Fields) SetName(name, value string) { f.set(Lookup(name), name, value) }
+
+func (f *Fields) set(id ID, name, value string) {
+	if f.some.Has(id) {
+		for i := range f.list {
+			if f.list[i].is(id, name) {
+				f.list[i].Value = value
+				f.deleteFrom(i+1, func(e *Field) bool { return e.is(id, name) })
+				return
+			}
 		}
 	}
-	f.some.add(Other)
-	f.list = append(f.list, Field{Name: name, Value: value})
+	f.some.add(id)
+	f.list = append(f.list, Field{Name: name, Value: value, ID: id})
 }
 
 // Del removes every line of a well-known name.

@@ -1,6 +1,10 @@
 package message
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+)
 
 // Parameter returns the first value of a query parameter; more: there is another one. Names and values are taken as read gives them, which is [AsSent] or
 // [Decoded]: Envoy's routes compare what was sent, its filters what is decoded.
@@ -46,25 +50,12 @@ func Decoded(s string) string {
 	}
 	b := make([]byte, 0, len(s))
 	for i := 0; i < len(s); i++ {
-		if s[i] == '%' && i+2 < len(s) && hex(s[i+1]) < 16 && hex(s[i+2]) < 16 {
-			b = append(b, hex(s[i+1])<<4|hex(s[i+2]))
+		if s[i] == '%' && i+2 < len(s) && header.Unhex(s[i+1]) < 16 && header.Unhex(s[i+2]) < 16 {
+			b = append(b, header.Unhex(s[i+1])<<4|header.Unhex(s[i+2]))
 			i += 2
 			continue
 		}
 		b = append(b, s[i])
 	}
 	return string(b)
-}
-
-// hex is the value of a digit; 16: it is none.
-func hex(c byte) byte {
-	switch {
-	case '0' <= c && c <= '9':
-		return c - '0'
-	case 'a' <= c && c <= 'f':
-		return c - 'a' + 10
-	case 'A' <= c && c <= 'F':
-		return c - 'A' + 10
-	}
-	return 16
 }
