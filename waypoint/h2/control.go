@@ -12,10 +12,7 @@ import (
 const settingsCost = 10
 
 func (c *Conn) onSettings(h frameHeader, p []byte) error {
-	switch {
-	case h.streamID != 0:
-		return connError(message.ProtocolError, "SETTINGS on a stream")
-	case h.has(flagAck) && len(p) > 0, len(p)%6 != 0:
+	if h.has(flagAck) && len(p) > 0 || len(p)%6 != 0 {
 		return connError(message.FrameSizeError, "SETTINGS of a wrong length")
 	}
 	if h.has(flagAck) {
@@ -109,12 +106,6 @@ func (c *Conn) applyWindow(size int64) error {
 }
 
 func (c *Conn) onPing(h frameHeader, p []byte) error {
-	switch {
-	case h.streamID != 0:
-		return connError(message.ProtocolError, "PING on a stream")
-	case len(p) != 8:
-		return connError(message.FrameSizeError, "PING of a wrong length")
-	}
 	data := [8]byte(p)
 	if h.has(flagAck) {
 		c.pong(data)
@@ -130,9 +121,6 @@ func (c *Conn) onPing(h frameHeader, p []byte) error {
 }
 
 func (c *Conn) onWindowUpdate(h frameHeader, p []byte) error {
-	if len(p) != 4 {
-		return connError(message.FrameSizeError, "WINDOW_UPDATE of a wrong length")
-	}
 	if err := c.spendControl(1, "WINDOW_UPDATE"); err != nil {
 		return err
 	}
@@ -173,12 +161,6 @@ func (c *Conn) onWindowUpdate(h frameHeader, p []byte) error {
 }
 
 func (c *Conn) onRSTStream(h frameHeader, p []byte) error {
-	switch {
-	case h.streamID == 0:
-		return connError(message.ProtocolError, "RST_STREAM on stream 0")
-	case len(p) != 4:
-		return connError(message.FrameSizeError, "RST_STREAM of a wrong length")
-	}
 	s := c.lookup(h.streamID)
 	if s == nil {
 		if c.idle(h.streamID) && !c.tooLate(h.streamID) {
@@ -195,9 +177,6 @@ func (c *Conn) onRSTStream(h frameHeader, p []byte) error {
 
 // onPriority only checks: priorities are deprecated (RFC 9113, 5.3.2), and nothing here follows them.
 func (c *Conn) onPriority(h frameHeader, p []byte) error {
-	if h.streamID == 0 {
-		return connError(message.ProtocolError, "PRIORITY on stream 0")
-	}
 	if err := c.spendControl(1, "PRIORITY"); err != nil {
 		return err
 	}
@@ -218,13 +197,7 @@ func (c *Conn) onPriority(h frameHeader, p []byte) error {
 	return nil
 }
 
-func (c *Conn) onGoAway(h frameHeader, p []byte) error {
-	switch {
-	case h.streamID != 0:
-		return connError(message.ProtocolError, "GOAWAY on a stream")
-	case len(p) < 8:
-		return connError(message.FrameSizeError, "GOAWAY of a wrong length")
-	}
+func (c *Conn) onGoAway(_ frameHeader, p []byte) error {
 	if err := c.spendControl(1, "GOAWAY"); err != nil {
 		return err
 	}

@@ -214,29 +214,39 @@ func (c *Conn) step(b []byte) (int, error) {
 	return frameHeaderLen + h.length, c.frame(h, b[frameHeaderLen:frameHeaderLen+h.length])
 }
 
+// frameRules say for each type but DATA where its frames may be and how long (RFC 9113, 6), and who handles one that keeps to that.
+var frameRules = [...]struct {
+	name             string
+	onConn, onStream bool
+	least, most      int
+	handle           func(*Conn, frameHeader, []byte) error
+}{
+	frameHeaders:      {"HEADERS", false, true, 0, maxFrameSize, (*Conn).onHeaders},
+	frameContinuation: {"CONTINUATION", true, true, 0, maxFrameSize, (*Conn).onContinuation}, // where its HEADERS was; see step
+	framePriority:     {"PRIORITY", false, true, 0, maxFrameSize, (*Conn).onPriority},        // a wrong length is an error of the stream
+	frameRSTStream:    {"RST_STREAM", false, true, 4, 4, (*Conn).onRSTStream},
+	frameSettings:     {"SETTINGS", true, false, 0, maxFrameSize, (*Conn).onSettings},
+	framePing:         {"PING", true, false, 8, 8, (*Conn).onPing},
+	frameGoAway:       {"GOAWAY", true, false, 8, maxFrameSize, (*Conn).onGoAway},
+	frameWindowUpdate: {"WINDOW_UPDATE", true, true, 4, 4, (*Conn).onWindowUpdate},
+}
+
 // frame handles any frame but DATA.
 func (c *Conn) frame(h frameHeader, p []byte) error {
-	switch h.typ {
-	case frameHeaders:
-		return c.onHeaders(h, p)
-	case frameContinuation:
-		return c.onContinuation(h, p)
-	case framePriority:
-		return c.onPriority(h, p)
-	case frameRSTStream:
-		return c.onRSTStream(h, p)
-	case frameSettings:
-		return c.onSettings(h, p)
-	case framePing:
-		return c.onPing(h, p)
-	case frameGoAway:
-		return c.onGoAway(h, p)
-	case frameWindowUpdate:
-		return c.onWindowUpdate(h, p)
-	case framePushPromise:
-		return connError(message.ProtocolError, "PUSH_PROMISE, which was not allowed")
-	default:
+	if int(h.typ) >= len(frameRules) {
 		return c.spendControl(1, "unknown")
+	}
+	switch r := &frameRules[h.typ]; {
+	case h.typ == framePushPromise:
+		return connError(message.ProtocolError, "PUSH_PROMISE, which was not allowed")
+	case h.streamID == 0 && !r.onConn:
+		return connError(message.ProtocolError, r.name+" on stream 0")
+	case h.streamID != 0 && !r.onStream:
+		return connError(message.ProtocolError, r.name+" on a stream")
+	case len(p) < r.least || len(p) > r.most:
+		return connError(message.FrameSizeError, r.name+" of a wrong length")
+	default:
+		return r.handle(c, h, p)
 	}
 }
 
