@@ -1,6 +1,7 @@
 package h2
 
 import (
+	"cmp"
 	"log/slog"
 	"time"
 
@@ -80,31 +81,22 @@ type Options struct {
 }
 
 func (o Options) withDefaults() Options {
-	setDefault(&o.MaxConcurrentStreams, 100)
-	setDefault(&o.PeerMaxStreams, 100)
-	setDefault(&o.InitialWindow, 1<<16)
-	setDefault(&o.MaxWindow, 4<<20)
-	setDefault(&o.ConnWindow, 16<<20)
-	setDefault(&o.MaxFrameSize, defaultMaxFrameSize)
-	setDefault(&o.MaxHeaderListSize, 60<<10)
-	setDefault(&o.KeepaliveTimeout, 20*time.Second)
-	setDefault(&o.PrefaceTimeout, 10*time.Second)
+	o.MaxConcurrentStreams = cmp.Or(o.MaxConcurrentStreams, 100)
+	o.PeerMaxStreams = cmp.Or(o.PeerMaxStreams, 100)
+	o.InitialWindow = cmp.Or(o.InitialWindow, 1<<16)
+	o.MaxWindow = cmp.Or(o.MaxWindow, 4<<20)
+	o.ConnWindow = cmp.Or(o.ConnWindow, 16<<20)
+	o.MaxFrameSize = cmp.Or(o.MaxFrameSize, defaultMaxFrameSize)
+	o.MaxHeaderListSize = cmp.Or(o.MaxHeaderListSize, 60<<10)
+	o.KeepaliveTimeout = cmp.Or(o.KeepaliveTimeout, 20*time.Second)
+	o.PrefaceTimeout = cmp.Or(o.PrefaceTimeout, 10*time.Second)
 	o.InitialWindow = min(o.InitialWindow, maxWindow)
 	o.MaxWindow = min(max(o.MaxWindow, o.InitialWindow), maxWindow)
 	o.ConnWindow = min(max(o.ConnWindow, defaultWindow), maxWindow)
 	o.MaxFrameSize = min(max(o.MaxFrameSize, defaultMaxFrameSize), maxFrameSize)
 	o.Limits = o.Limits.withDefaults()
-	if o.Logger == nil {
-		o.Logger = slog.Default()
-	}
+	o.Logger = cmp.Or(o.Logger, slog.Default())
 	return o
-}
-
-func setDefault[T comparable](p *T, v T) {
-	var zero T
-	if *p == zero {
-		*p = v
-	}
 }
 
 // Limits bound what a peer can make this side do without doing anything useful itself. Whoever exceeds one gets
@@ -142,14 +134,14 @@ type Limits struct {
 }
 
 func (l Limits) withDefaults() Limits {
-	setDefault(&l.MaxHeaderFields, 100)
-	setDefault(&l.MaxContinuations, 16)
-	setDefault(&l.ResetBurst, 500)
-	setDefault(&l.ResetsPerSecond, 50)
-	setDefault(&l.ControlBurst, 1000)
-	setDefault(&l.ControlsPerSecond, 100)
-	setDefault(&l.MaxQueuedControls, 1000)
-	setDefault(&l.MaxInformational, 16)
+	l.MaxHeaderFields = cmp.Or(l.MaxHeaderFields, 100)
+	l.MaxContinuations = cmp.Or(l.MaxContinuations, 16)
+	l.ResetBurst = cmp.Or(l.ResetBurst, 500)
+	l.ResetsPerSecond = cmp.Or(l.ResetsPerSecond, 50)
+	l.ControlBurst = cmp.Or(l.ControlBurst, 1000)
+	l.ControlsPerSecond = cmp.Or(l.ControlsPerSecond, 100)
+	l.MaxQueuedControls = cmp.Or(l.MaxQueuedControls, 1000)
+	l.MaxInformational = cmp.Or(l.MaxInformational, 16)
 	return l
 }
 
