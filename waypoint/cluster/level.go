@@ -3,7 +3,6 @@ package cluster
 import (
 	"math/rand/v2"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
@@ -34,9 +33,10 @@ type locality struct {
 // healthy.
 const overprovisioning = 1.4
 
-// levels sorts hosts by priority and leaves out those that must not be picked. Callers hold Cluster.mu.
-func levels(hosts []*Host, ejected int, cfg *program.Cluster) []level {
-	avoid(hosts, ejected, cfg.Outlier)
+// levelsLocked sorts hosts by priority and leaves out those that must not be picked.
+func (c *Cluster) levelsLocked(hosts []*Host, cfg *program.Cluster) []level {
+	c.late.Store(0)
+	avoid(hosts, c.ejected, cfg.Outlier)
 	lb := &cfg.LB
 	var ls []level
 	for _, h := range hosts {
@@ -159,21 +159,12 @@ const (
 	soon  = 100 * time.Millisecond
 )
 
-// late is what the levels in force do not know yet.
-type late struct {
-	ejections atomic.Int32 // written under Cluster.mu
-	timer     *time.Timer  // makes levels that know of them; under Cluster.mu
-}
-
 // ejectedLocked is due when a host has been ejected.
 func (c *Cluster) ejectedLocked(v *view) {
-	switch n := c.late.ejections.Add(1); {
-	case len(v.hosts) < large:
+	if n := c.late.Add(1); len(v.hosts) < large {
 		c.relevelLocked()
-	case c.late.timer == nil:
-		c.late.timer = time.AfterFunc(soon, c.relevel)
-	case n == 1:
-		c.late.timer.Reset(soon)
+	} else if n == 1 {
+		time.AfterFunc(soon, c.relevel)
 	}
 }
 
@@ -181,7 +172,7 @@ func (c *Cluster) ejectedLocked(v *view) {
 func (c *Cluster) pickOnce(v *view, p *PickContext, attempt int) *Host {
 	const draws = 8 // of which one in four or fewer meets an ejected host
 	h := c.draw(v, p, attempt)
-	for i := 1; h != nil && h.Ejected() && c.late.ejections.Load() > 0; i++ {
+	for i := 1; h != nil && h.Ejected() && c.late.Load() > 0; i++ {
 		if i == draws {
 			c.relevel()
 			v = c.view.Load()
@@ -195,7 +186,7 @@ func (c *Cluster) pickOnce(v *view, p *PickContext, attempt int) *Host {
 func (c *Cluster) relevel() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.late.ejections.Load() > 0 {
+	if c.late.Load() > 0 {
 		c.relevelLocked()
 	}
 }
@@ -205,13 +196,4 @@ func (c *Cluster) relevelLocked() {
 	v := *c.view.Load()
 	v.levels = c.levelsLocked(v.hosts, v.cfg)
 	c.view.Store(&v)
-}
-
-// levelsLocked makes the levels of hosts.
-func (c *Cluster) levelsLocked(hosts []*Host, cfg *program.Cluster) []level {
-	c.late.ejections.Store(0)
-	if c.late.timer != nil {
-		c.late.timer.Stop()
-	}
-	return levels(hosts, c.ejected, cfg)
 }

@@ -43,8 +43,7 @@ type Manager struct {
 	adopted  map[string]*program.Cluster // of the Program that was adopted last
 	clusters atomic.Pointer[map[string]*Cluster]
 	hasty    map[*Cluster]bool // those whose idle connections are looked at each second
-	closed   chan struct{}
-	ctx      context.Context // of what nobody waits for; ends with the manager
+	ctx      context.Context   // of what nobody waits for; ends with the manager
 	end      context.CancelFunc
 
 	direct  direct
@@ -64,7 +63,7 @@ func NewManager(o Options) *Manager {
 	if o.Logger == nil {
 		o.Logger = slog.Default()
 	}
-	m := &Manager{opts: o, closed: make(chan struct{}), hasty: map[*Cluster]bool{}}
+	m := &Manager{opts: o, hasty: map[*Cluster]bool{}}
 	m.ctx, m.end = context.WithCancel(context.Background())
 	m.remarks.m = m
 	m.tunnels = newPool(m)
@@ -157,14 +156,7 @@ func (m *Manager) Prune() {
 func (m *Manager) Close() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	select {
-	case <-m.closed:
-		return
-	default:
-	}
-	close(m.closed)
 	m.end()
-	m.rounds.stop()
 	for _, c := range *m.clusters.Load() {
 		c.close()
 	}
@@ -184,7 +176,7 @@ func (m *Manager) sweep() {
 	tick := time.Tick(shortInterval)
 	for n := 1; ; n++ {
 		select {
-		case <-m.closed:
+		case <-m.ctx.Done():
 			return
 		case now := <-tick:
 			m.mu.Lock()

@@ -168,9 +168,8 @@ func (c *Cluster) ejectLocked(v *view, h *Host) bool {
 
 // reviewLocked sees to it that a review comes.
 func (c *Cluster) reviewLocked(cfg *program.OutlierDetection) {
-	if c.reviews == nil {
-		c.reviews = time.AfterFunc(interval(cfg), c.review)
-		c.reviewing.Store(true)
+	if !c.reviewing.Swap(true) {
+		time.AfterFunc(interval(cfg), c.review)
 	}
 }
 
@@ -192,13 +191,10 @@ func (s *outlier) pardon() {
 func (c *Cluster) review() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.reviews == nil {
-		return // closed
-	}
 	v := c.view.Load()
 	cfg := v.cfg.Outlier
-	if cfg == nil { // a push has pardoned all
-		c.restLocked()
+	if cfg == nil { // a push has pardoned all, or the cluster is closed
+		c.reviewing.Store(false)
 		return
 	}
 	now, changed, again := time.Now(), false, false
@@ -221,16 +217,9 @@ func (c *Cluster) review() {
 	if changed {
 		c.relevelLocked()
 	}
-	if again {
-		c.reviews.Reset(interval(cfg))
-	} else {
-		c.restLocked()
+	if c.reviewing.Store(again); again {
+		time.AfterFunc(interval(cfg), c.review)
 	}
-}
-
-func (c *Cluster) restLocked() {
-	c.reviews = nil
-	c.reviewing.Store(false)
 }
 
 // tally counts outcomes of an interval.

@@ -37,10 +37,8 @@ const (
 // rounds are those of all clusters that have something to do.
 type rounds struct {
 	mu       sync.Mutex
-	timer    *time.Timer
 	clusters []*Cluster
-	running  bool // the timer is set, or a round is under way
-	closed   bool
+	running  bool // a round is due, or under way
 }
 
 // watch makes the rounds come by the cluster, as long as it is busy.
@@ -51,21 +49,20 @@ func (c *Cluster) watch() {
 	r := &c.m.rounds
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.closed || c.watched.Swap(true) {
+	if c.watched.Swap(true) {
 		return
 	}
 	r.clusters = append(r.clusters, c)
 	if !r.running {
 		r.running = true
-		if r.timer == nil {
-			r.timer = time.AfterFunc(roundEvery, c.m.round)
-		} else {
-			r.timer.Reset(roundEvery)
-		}
+		time.AfterFunc(roundEvery, c.m.round)
 	}
 }
 
 func (m *Manager) round() {
+	if m.ctx.Err() != nil { // closed: no other round follows
+		return
+	}
 	r := &m.rounds
 	r.mu.Lock()
 	all := r.clusters
@@ -88,17 +85,8 @@ func (m *Manager) round() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.clusters = append(busy, r.clusters...)
-	if r.running = len(r.clusters) > 0 && !r.closed; r.running {
-		r.timer.Reset(roundEvery)
-	}
-}
-
-func (r *rounds) stop() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.closed = true
-	if r.timer != nil {
-		r.timer.Stop()
+	if r.running = len(r.clusters) > 0; r.running {
+		time.AfterFunc(roundEvery, m.round)
 	}
 }
 

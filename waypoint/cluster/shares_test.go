@@ -342,7 +342,7 @@ func TestWavesOfEjections(t *testing.T) {
 			report(h, ServerError, ServerError, ServerError)
 			before := c.view.Load().levels[0].healthy
 			time.Sleep(soon)
-			if synctest.Wait(); before != large-i || c.view.Load().levels[0].healthy != large-i-1 || c.late.ejections.Load() != 0 {
+			if synctest.Wait(); before != large-i || c.view.Load().levels[0].healthy != large-i-1 || c.late.Load() != 0 {
 				t.Errorf("wave %d: %d are healthy, then %d", i, before, c.view.Load().levels[0].healthy)
 			}
 		}
