@@ -157,9 +157,9 @@ func (c *Cluster) round() (again bool) {
 	for _, h := range v.hosts {
 		switch s := &h.silence; {
 		case h.moved():
-			s.connecting.giveUp(hostSilent)
+			s.connecting.giveUp(ErrSilent)
 		case s.seen.dead:
-			s.connecting.giveUp(tunnelStuck)
+			s.connecting.giveUp(errStuck)
 		}
 		again = again || h.Silence() != Answering
 	}

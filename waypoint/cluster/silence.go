@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -140,17 +141,11 @@ type connect struct {
 	cancel   func()
 	rounds   int // that it has seen
 	anew     bool
-	canceled canceled
+	canceled error // why we have given it up: ErrSilent or errStuck; nil: we have not
 }
 
-// canceled says why we have given up a connection that was being made.
-type canceled int
-
-const (
-	notCanceled canceled = iota
-	hostSilent           // the host is silent, and others are there
-	tunnelStuck          // it was to be a tunnel on a connection on which nothing comes any more; another one may do
-)
+// errStuck: it was to be a tunnel on a connection on which nothing comes any more; another one may do.
+var errStuck = errors.New("the tunnel's connection is stuck")
 
 func (l *connecting) begin(cancel func(), anew bool) *connect {
 	c := &connect{cancel: cancel, anew: anew}
@@ -161,18 +156,11 @@ func (l *connecting) begin(cancel func(), anew bool) *connect {
 }
 
 // end takes it out. lost: nobody has answered.
-func (l *connecting) end(c *connect, lost bool) canceled {
+func (l *connecting) end(c *connect, lost bool) (canceled error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for i, e := range l.list {
-		if e == c {
-			last := len(l.list) - 1
-			l.list[i], l.list[last] = l.list[last], nil
-			l.list = l.list[:last]
-			break
-		}
-	}
-	l.lost = l.lost || lost && c.canceled == notCanceled
+	l.list = slices.DeleteFunc(l.list, func(e *connect) bool { return e == c })
+	l.lost = l.lost || lost && c.canceled == nil
 	return c.canceled
 }
 
@@ -189,11 +177,11 @@ func (l *connecting) round(patience int) (silent bool) {
 }
 
 // giveUp ends the attempts of those who wait. Each of them is made anew once at most.
-func (l *connecting) giveUp(why canceled) {
+func (l *connecting) giveUp(why error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, c := range l.list {
-		if c.canceled == notCanceled && (why != tunnelStuck || !c.anew) {
+		if c.canceled == nil && (!errors.Is(why, errStuck) || !c.anew) {
 			c.canceled = why
 			c.cancel()
 		}
