@@ -31,8 +31,7 @@ type resolution struct {
 	// first is closed when each name has been looked up once, or the resolution has ended.
 	first <-chan struct{}
 
-	mu      sync.Mutex
-	answers [][]*program.Endpoint // by name
+	answers [][]*program.Endpoint // by name; under Cluster.mu
 }
 
 func startResolution(c *Cluster, cfg *program.DNS) *resolution {
@@ -59,12 +58,6 @@ func (r *resolution) stop() {
 	if r != nil {
 		r.cancel()
 	}
-}
-
-func (r *resolution) endpoints() []*program.Endpoint {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.Concat(r.answers...)
 }
 
 // follow looks name i up, again and again. looked is called after the first time.
@@ -113,17 +106,11 @@ func (r *resolution) pause(ttl time.Duration) time.Duration {
 }
 
 func (r *resolution) publish(c *Cluster, i int, eps []*program.Endpoint) {
-	r.mu.Lock()
-	unchanged := slices.EqualFunc(r.answers[i], eps, func(a, b *program.Endpoint) bool { return a.Key == b.Key })
-	r.answers[i] = eps
-	r.mu.Unlock()
-	if unchanged {
-		return
-	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.dns == r {
-		c.setLocked(c.view.Load().cfg, r.endpoints())
+	if c.dns == r && !slices.EqualFunc(r.answers[i], eps, func(a, b *program.Endpoint) bool { return a.Key == b.Key }) {
+		r.answers[i] = eps
+		c.setLocked(c.Config(), slices.Concat(r.answers...))
 	}
 }
 

@@ -358,26 +358,23 @@ func (g *group) stuck() bool {
 func (p *Pool) listen() {
 	p.mu.Lock()
 	var gone []*poolConn
-	left := p.pinged[:0]
-	for _, c := range p.pinged {
+	p.pinged = slices.DeleteFunc(p.pinged, func(c *poolConn) bool {
 		select {
 		case <-c.Done():
-			continue
+			return true
 		default:
 		}
 		switch {
 		case c.Stats().BytesRead != c.pinged.read:
 			c.pinged = pinged{}
-			continue
 		case c.pinged.rounds >= tooLong:
 			gone = append(gone, c)
-			continue
+		default:
+			c.pinged.rounds++
+			return false
 		}
-		c.pinged.rounds++
-		left = append(left, c)
-	}
-	clear(p.pinged[len(left):])
-	p.pinged = left
+		return true
+	})
 	p.mu.Unlock()
 	for _, c := range gone {
 		c.Close(errNoPong)
