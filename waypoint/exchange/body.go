@@ -101,12 +101,7 @@ func (b *requestBody) collect() bool {
 }
 
 // source is where the body comes from: the client, unless a filter gives it.
-func (b *requestBody) source() source {
-	if b.comes() {
-		return b.detour.given
-	}
-	return b.e.down
-}
+func (b *requestBody) source() source { return b.from(b.e.down) }
 
 // readAll takes a body that is there completely.
 func (b *requestBody) readAll() error {

@@ -157,6 +157,14 @@ func (d *detour) came() bool {
 // comes tells whether a body comes from a filter.
 func (p *passage) comes() bool { return p.detour != nil && p.detour.given != nil }
 
+// from is where the body comes from: the peer, unless a filter gives it.
+func (p *passage) from(peer message.Stream) source {
+	if p.comes() {
+		return p.detour.given
+	}
+	return peer
+}
+
 // endedHere tells whether a body has ended early because of a filter, or for want of memory, and not because of the peer. p may be nil.
 func (p *passage) endedHere(err error) bool {
 	if p == nil {
@@ -174,16 +182,6 @@ type peer struct {
 
 // Close implements [filter.Source].
 func (p peer) Close() { p.giveUp() }
-
-// rerouted is the endpoint's stream with the body that a filter gives in the place of its own.
-type rerouted struct {
-	message.Stream
-	body filter.Source
-}
-
-func (r rerouted) Read(p []byte) (int, error)       { return r.body.Read(p) }
-func (r rerouted) Buffered() (n int, complete bool) { return r.body.Buffered() }
-func (r rerouted) Trailer() *header.Fields          { return r.body.Trailer() }
 
 // TakeBody is [filter.Life.TakeBody].
 func (e *exchange) TakeBody() filter.Source {

@@ -110,10 +110,7 @@ func (e *exchange) answerBody() *passage {
 func (e *exchange) readAnswer(limit int) (body []byte, complete bool, err error) {
 	p := e.answerBody()
 	if p.failed == nil {
-		from := source(e.lease.Stream)
-		if p.comes() {
-			from = p.detour.given
-		}
+		from := p.from(e.lease.Stream)
 		p.failed = p.readAhead(from, limit, e.env.Budget, func(n int, err error) {
 			if !p.comes() {
 				e.rec.UpstreamWireBytesReceived += uint64(n)
