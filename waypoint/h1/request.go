@@ -198,13 +198,15 @@ func hasPort(a string) bool { return strings.LastIndexByte(a, ':') > strings.Las
 
 // takeUpgrade sets what the head says about a change of protocol.
 func (c *collected) takeUpgrade(h *message.Head, fr *framing) error {
+	if strings.EqualFold(c.upgrade, "h2c") {
+		// HTTP/2 by upgrade is gone from RFC 9113: the request is served as the HTTP/1.1 that it is (Envoy the same).
+		h.Fields.DelName("http2-settings")
+		c.upgrade, c.upgrades = "", 0
+	}
 	connect := h.Method == "CONNECT"
 	switch {
 	case c.upgrades > 0 && c.upgrade == "":
 		return bad("an empty Upgrade") // Envoy takes it for a protocol that is not allowed
-	case strings.EqualFold(c.upgrade, "h2c"):
-		// HTTP/2 by upgrade is gone from RFC 9113: the request is served as the HTTP/1.1 that it is (Envoy the same).
-		h.Fields.DelName("http2-settings")
 	case connect && fr.kind == chunked:
 		return malformed(http.StatusNotImplemented, detailTransferEncoding, "CONNECT with a body")
 	case (connect || c.upgrade != "") && (fr.kind == chunked || fr.length > 0):
