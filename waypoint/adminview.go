@@ -2,8 +2,6 @@ package waypoint
 
 import (
 	"net"
-	"net/netip"
-	"slices"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
@@ -19,7 +17,7 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
-// What the admin port shows of a running server.
+// What the admin port shows of a running server: with Ready and StartDrain, these make it an admin.Proxy.
 
 // Program returns the configuration in force.
 func (s *Server) Program() *program.Program { return s.inForce.Load() }
@@ -66,15 +64,6 @@ func (s *Server) Addresses() []net.Addr { return s.tunnels.Addresses() }
 // Connections counts the HBONE connections that were accepted and those that are open.
 func (s *Server) Connections() (uint64, int64) {
 	return ofConnections(s.tunnels, accepted)(), ofConnections(s.tunnels, open)()
-}
-
-// Listeners returns the listeners of the configuration in force by name, with the addresses that they are bound to.
-func (s *Server) Listeners() map[string][]netip.AddrPort {
-	out := map[string][]netip.AddrPort{}
-	for _, l := range s.inForce.Load().Listeners {
-		out[l.Name] = slices.Clone(l.Addresses)
-	}
-	return out
 }
 
 // Draining tells whether the server is on its way out.

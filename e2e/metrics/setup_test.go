@@ -36,11 +36,7 @@ func TestMain(m *testing.M) {
 // ports are the admin ports of a mesh's waypoint, on any free ones.
 func ports(t *testing.T, m *fake.Mesh) *admin.Server {
 	t.Helper()
-	s := m.Server
-	a := admin.New(admin.Sources{
-		Node: s.Node(), Version: "0.0.0", Started: s.Started(), XDS: s.XDS(), Secrets: s.Secrets().Secrets, Report: s.Report, Problems: s.Problems().Now, Failures: s.Failures().All,
-		Clusters: s.Clusters().All, Workloads: s.Workloads, Ready: s.Ready, Draining: s.Draining, Registry: s.Registry(),
-	}, admin.Options{
+	a := admin.New(admin.Sources{Proxy: m.Server, Version: "0.0.0", Level: new(slog.LevelVar)}, admin.Options{
 		AdminAddr: "127.0.0.1:0", StatusAddr: "127.0.0.1:0", HealthAddr: "127.0.0.1:0", PrometheusAddr: "127.0.0.1:0",
 		Logger: slog.New(slog.DiscardHandler),
 	})

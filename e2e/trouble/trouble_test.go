@@ -142,10 +142,8 @@ func (w *world) get(addr, path string) []byte {
 func ports(t *testing.T, s *waypoint.Server) *admin.Server {
 	t.Helper()
 	const any = "127.0.0.1:0"
-	a := admin.New(admin.Sources{
-		Node: s.Node(), Version: "0.0.0", Started: s.Started(), XDS: s.XDS(), Secrets: s.Secrets().Secrets, Report: s.Report, Problems: s.Problems().Now,
-		Clusters: s.Clusters().All, Program: s.Program, Tap: s.Tap(), Workloads: s.Workloads, Ready: s.Ready, Draining: s.Draining, Registry: s.Registry(), Failures: s.Failures().All,
-	}, admin.Options{AdminAddr: any, StatusAddr: any, HealthAddr: any, PrometheusAddr: any, Logger: slog.New(slog.DiscardHandler)})
+	a := admin.New(admin.Sources{Proxy: s, Version: "0.0.0", Level: new(slog.LevelVar)},
+		admin.Options{AdminAddr: any, StatusAddr: any, HealthAddr: any, PrometheusAddr: any, Logger: slog.New(slog.DiscardHandler)})
 	must(t, a.Listen())
 	go func() { _ = a.Run(t.Context()) }() // ends with the test
 	t.Cleanup(a.Close)

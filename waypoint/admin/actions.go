@@ -8,7 +8,7 @@ import (
 // closing the port first would only lose what is on its way. ?inboundonly is everything: a waypoint has no other direction.
 func (s *Server) drainListeners(w http.ResponseWriter, r *http.Request) {
 	ok(w)
-	s.src.Drain(r.URL.Query().Has("skip_exit"))
+	s.src.StartDrain(r.URL.Query().Has("skip_exit"))
 }
 
 func (s *Server) quitPage(w http.ResponseWriter, _ *http.Request) {

@@ -12,7 +12,7 @@ import (
 // agentMetrics is what pilot-agent says of itself on 15020; the registry adds the prefix istio_agent_.
 func (s *Server) agentMetrics() []figures.Figure {
 	xds := func(of func(xdsclient.Status) uint64) func() uint64 {
-		return func() uint64 { return of(s.src.XDS.Status()) }
+		return func() uint64 { return of(s.src.XDS().Status()) }
 	}
 	return []figures.Figure{
 		{Name: "startup_duration_seconds", Help: "The time from the process starting to being marked ready.", Type: prometheus.GaugeValue, Values: func(show figures.Show) {
@@ -25,7 +25,7 @@ func (s *Server) agentMetrics() []figures.Figure {
 		figures.Counter("istiod_connection_failures", xds(func(st xdsclient.Status) uint64 { return st.Failures }), "The total number of connection failures to Istiod."),
 		{Name: "istiod_connection_terminations", Help: "The total number of connections to Istiod that ended.", Labels: []string{"type"}, Type: prometheus.CounterValue,
 			Values: func(show figures.Show) {
-				st := s.src.XDS.Status()
+				st := s.src.XDS().Status()
 				show(float64(st.Cancelled), "cancelled")
 				show(float64(st.Broken), "error")
 			}},
@@ -36,7 +36,7 @@ func (s *Server) agentMetrics() []figures.Figure {
 
 // certificateExpiry shows when the first certificate of each secret ends.
 func (s *Server) certificateExpiry(show figures.Show) {
-	for _, sec := range s.src.Secrets() {
+	for _, sec := range s.src.Secrets().Secrets() {
 		end := time.Time{}
 		if len(sec.Chain) > 0 {
 			end = sec.Chain[0].NotAfter

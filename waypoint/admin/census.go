@@ -38,12 +38,12 @@ func (s *Server) census() *census {
 	rep := s.src.Report()
 	c := &census{ // none is [] in JSON
 		Counts: map[string]int{}, Fields: append([]config.Entry{}, rep.Entries...), Behind: []config.Refusal{}, Refusals: []config.Refusal{},
-		Notes: append([]config.Note{}, rep.Notes...), Settings: slices.Concat([]bootstrap.Report{}, s.src.Settings, s.inclusion.without(s.src.Registry.Stats, s.clusterStats)),
+		Notes: append([]config.Note{}, rep.Notes...), Settings: slices.Concat([]bootstrap.Report{}, s.src.Settings, s.inclusion.without(s.src.Registry().Stats, s.clusterStats)),
 	}
 	for class, n := range rep.Counts {
 		c.Counts[fields.Class(class).String()] = n //nolint:gosec // an index of a short array
 	}
-	for _, p := range s.src.Problems() {
+	for _, p := range s.src.Problems().Now() {
 		switch part := (config.Refusal{Resource: p.Affects, Reason: p.Reason}); p.Kind {
 		case problems.Behind:
 			c.Behind = append(c.Behind, part)

@@ -13,7 +13,7 @@ import (
 // roots together; here several contexts share a secret.)
 func (s *Server) certsPage(w http.ResponseWriter, _ *http.Request) {
 	out := &adminv3.Certificates{}
-	for _, sec := range s.src.Secrets() {
+	for _, sec := range s.src.Secrets().Secrets() {
 		if len(sec.Chain)+len(sec.Anchors) == 0 {
 			continue
 		}

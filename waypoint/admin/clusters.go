@@ -19,7 +19,7 @@ import (
 
 // clustersPage answers /clusters: lines of <cluster>::<endpoint>::<what>::<value>, or envoy.admin.v3.Clusters with ?format=json.
 func (s *Server) clustersPage(w http.ResponseWriter, r *http.Request) {
-	all := s.src.Clusters()
+	all := s.src.Clusters().All()
 	if r.URL.Query().Get("format") == "json" {
 		s.writeJSON(w, clusterStatuses(all))
 		return

@@ -8,7 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/config"
+	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	adminv3 "github.com/envoyproxy/go-control-plane/envoy/admin/v3"
@@ -26,7 +28,7 @@ func FuzzQueries(f *testing.F) {
 	} {
 		f.Add(s)
 	}
-	cluster, err := anypb.New(&clusterv3.Cluster{Name: "a", AltStatName: "b"})
+	resource, err := anypb.New(&clusterv3.Cluster{Name: "a", AltStatName: "b"})
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -37,9 +39,10 @@ func FuzzQueries(f *testing.F) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	h := New(Sources{
-		XDS: client, Registry: metrics.NewRegistry(metrics.MeshOptions{Version: "1.31.0"}, logger), Level: &slog.LevelVar{},
-	}, Options{Logger: logger}).adminHandler()
+	empty := &world{client: client, secrets: identity.NewStore(identity.StoreOptions{}), clusters: cluster.NewManager(cluster.Options{Logger: logger})}
+	f.Cleanup(empty.clusters.Close)
+	empty.report.Store(&config.Report{})
+	h := New(empty.sources(), Options{Logger: logger}).adminHandler()
 	f.Fuzz(func(t *testing.T, target string) {
 		u, err := url.ParseRequestURI(target)
 		if err != nil || strings.Contains(u.Path, "pprof") { // profiles take their time
@@ -52,7 +55,7 @@ func FuzzQueries(f *testing.F) {
 		}
 
 		m := parseMask(u.Query().Get("mask"))
-		c := &adminv3.ClustersConfigDump_DynamicCluster{VersionInfo: "v", Cluster: proto.Clone(cluster).(*anypb.Any)}
+		c := &adminv3.ClustersConfigDump_DynamicCluster{VersionInfo: "v", Cluster: proto.Clone(resource).(*anypb.Any)}
 		if !m.trimResource(c.ProtoReflect()) {
 			return
 		}

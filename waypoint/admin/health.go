@@ -58,7 +58,7 @@ func (s *Server) ready() error {
 	if err == nil {
 		s.probe.mu.Lock()
 		if !s.probe.wasOK {
-			s.probe.wasOK, s.probe.took = true, time.Since(s.src.Started)
+			s.probe.wasOK, s.probe.took = true, time.Since(s.src.Started())
 		}
 		s.probe.mu.Unlock()
 	}

@@ -74,7 +74,7 @@ func (s *Server) registerIncluded() {
 	if len(s.inclusion) == 0 {
 		return
 	}
-	s.src.Registry.Stats.Source(func(add func(uint64, bool, string, ...string)) {
+	s.src.Registry().Stats.Source(func(add func(uint64, bool, string, ...string)) {
 		s.clusterStats(func(value uint64, rises bool, template string, values ...string) {
 			if s.inclusion.include(envoyName(template, values)) {
 				add(value, rises, template, values...)
@@ -114,7 +114,7 @@ func breakers(c *cluster.Cluster) []breaker {
 
 // clusterStats are the statistics of clusters and of the HBONE port that we have, by Envoy's names.
 func (s *Server) clusterStats(add func(value uint64, rises bool, template string, values ...string)) {
-	for name, c := range s.src.Clusters() {
+	for name, c := range s.src.Clusters().All() {
 		counter := func(what string, v uint64) { add(v, true, "cluster.{cluster_name}."+what, name) }
 		gauge := func(what string, v int64) { add(positive(v), false, "cluster.{cluster_name}."+what, name) }
 		st := &c.Stats
@@ -146,7 +146,7 @@ func (s *Server) clusterStats(add func(value uint64, rises bool, template string
 			gauge("circuit_breakers.default."+b.remaining, left)
 		}
 	}
-	for _, l := range s.src.Listeners() {
+	for _, l := range s.src.Program().Listeners {
 		if len(l.Addresses) > 0 { // one port serves HBONE, and its connections are counted together
 			address := strings.ReplaceAll(l.Addresses[0].String(), ":", "_")
 			accepted, active := s.src.Connections()

@@ -24,7 +24,7 @@ func TestInclusionAsDocumented(t *testing.T) {
 	}
 	s := New(src, Options{})
 	var text strings.Builder
-	if err := s.src.Registry.Stats.WriteText(&text, nil); err != nil {
+	if err := s.src.Registry().Stats.WriteText(&text, nil); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"upstream_rq_pending_overflow: 1", "upstream_cx_overflow: 2", "upstream_rq_retry: 3", "upstream_rq_retry_overflow: 4", "upstream_rq_timeout: 5",
@@ -47,17 +47,16 @@ func TestInclusion(t *testing.T) {
 		t.Errorf("not asked for:\n%s", got)
 	}
 	src := w.sources()
-	src.Connections = func() (uint64, int64) { return 7, 3 }
 	src.Included = bootstrap.Inclusion{
 		Prefixes: []string{"cluster.inbound-vip|5000", "http.ingress"}, Suffixes: []string{"downstream_cx_active"},
 		Regexps: []string{`listener\..*\.downstream_cx_total`, "upstream_cx_total", "("},
 	}
 	s := New(src, Options{})
 	var text, prom strings.Builder
-	if err := s.src.Registry.Stats.WriteText(&text, nil); err != nil {
+	if err := s.src.Registry().Stats.WriteText(&text, nil); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.src.Registry.Stats.WritePrometheus(&prom); err != nil {
+	if err := s.src.Registry().Stats.WritePrometheus(&prom); err != nil {
 		t.Fatal(err)
 	}
 	const cluster = "inbound-vip|5000|http|helloworld.default.svc.cluster.local"

@@ -58,7 +58,7 @@ func (s *Server) indexPage(w http.ResponseWriter, _ *http.Request) {
 	}
 	w.Header().Set("Content-Type", htmlText)
 	w.Header().Set("Content-Security-Policy", policy)
-	_, _ = strings.NewReplacer("{name}", html.EscapeString(podName(s.src.Node.GetId())), "{state}", html.EscapeString(s.state().String()), "{pages}", pages.String()).
+	_, _ = strings.NewReplacer("{name}", html.EscapeString(podName(s.src.Node().GetId())), "{state}", html.EscapeString(s.state().String()), "{pages}", pages.String()).
 		WriteString(w, string(page)) // fails only if the client has gone
 }
 

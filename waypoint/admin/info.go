@@ -12,14 +12,14 @@ import (
 
 // serverInfoPage answers /server_info: envoy.admin.v3.ServerInfo. Scripts read state and version.
 func (s *Server) serverInfoPage(w http.ResponseWriter, _ *http.Request) {
-	uptime := durationpb.New(time.Since(s.src.Started).Truncate(time.Second))
+	uptime := durationpb.New(time.Since(s.src.Started()).Truncate(time.Second))
 	s.writeJSON(w, &adminv3.ServerInfo{
 		Version: s.version(), State: s.state(), UptimeCurrentEpoch: uptime, UptimeAllEpochs: uptime,
-		HotRestartVersion: hotRestart, Node: s.src.Node,
+		HotRestartVersion: hotRestart, Node: s.src.Node(),
 		CommandLineOptions: &adminv3.CommandLineOptions{
 			Concurrency: uint32(runtime.GOMAXPROCS(0)), //nolint:gosec // a number of threads
-			LogLevel:    s.loggers.level(mainLogger), ServiceCluster: s.src.Node.GetCluster(), ServiceNode: s.src.Node.GetId(),
-			ServiceZone: s.src.Node.GetLocality().GetZone(), DisableHotRestart: true, DrainStrategy: adminv3.CommandLineOptions_Immediate,
+			LogLevel:    s.loggers.level(mainLogger), ServiceCluster: s.src.Node().GetCluster(), ServiceNode: s.src.Node().GetId(),
+			ServiceZone: s.src.Node().GetLocality().GetZone(), DisableHotRestart: true, DrainStrategy: adminv3.CommandLineOptions_Immediate,
 			Mode: adminv3.CommandLineOptions_Serve,
 		},
 	})

@@ -21,12 +21,12 @@ func (s *Server) initDumpPage(w http.ResponseWriter, _ *http.Request) {
 		add("server", []string{err.Error()})
 	}
 	var clusters, secrets []string
-	for _, e := range s.src.XDS.Snapshot(xdsclient.TypeCluster).Entries {
+	for _, e := range s.src.XDS().Snapshot(xdsclient.TypeCluster).Entries {
 		if e.Accepted != nil && s.warming(e.Name) {
 			clusters = append(clusters, "cluster "+e.Name)
 		}
 	}
-	for _, sec := range s.src.Secrets() {
+	for _, sec := range s.src.Secrets().Secrets() {
 		if sec.Warming {
 			secrets = append(secrets, "secret "+sec.Name)
 		}

@@ -20,7 +20,7 @@ func (s *Server) listenersPage(w http.ResponseWriter, r *http.Request) {
 			all = append(all, bound{portNames[i], []string{a.String()}})
 		}
 	}
-	for _, l := range s.src.Listeners() {
+	for _, l := range s.src.Program().Listeners {
 		b := bound{name: l.Name}
 		for _, a := range l.Addresses {
 			b.addresses = append(b.addresses, a.String())

@@ -49,7 +49,7 @@ func (s *Server) pages() []page {
 		{"/server_info", "version, state, options and node", false, s.serverInfoPage},
 		{"/services", "services with their endpoints, policies and routes (?host= for one of them)", false, s.servicesPage},
 		{"/stats", "counters and gauges (?filter=, ?usedonly, ?format=text|json|prometheus)", false, s.statsPage},
-		{"/stats/prometheus", "all metrics in Prometheus's format (?filter=)", false, s.filtered(s.src.Registry.ProxyHandler()).ServeHTTP},
+		{"/stats/prometheus", "all metrics in Prometheus's format (?filter=)", false, s.filtered(s.src.Registry().ProxyHandler()).ServeHTTP},
 		{"/tap", "requests as they end, a line of JSON each (?service, ?path, ?status, ?client, ?cause)", false, s.tapPage},
 		{"/top", "requests by route, and decisions by policy, for waypoint top", false, s.topPage},
 	}

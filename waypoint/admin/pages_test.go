@@ -290,7 +290,7 @@ func TestStats(t *testing.T) {
 // The number of label sets, and the labels that make them many.
 func TestSeries(t *testing.T) {
 	w := newWorld(t)
-	chain, _ := w.server.src.Registry.Mesh.Chain(&statsv1.PluginConfig{Reporter: statsv1.Reporter_SERVER_GATEWAY})
+	chain, _ := w.server.src.Registry().Mesh.Chain(&statsv1.PluginConfig{Reporter: statsv1.Reporter_SERVER_GATEWAY})
 	for i := range 7 {
 		chain.ObserveHTTP(&telemetry.Record{Start: time.Now(), ResponseCode: 200 + i})
 	}

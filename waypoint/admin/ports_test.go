@@ -233,13 +233,13 @@ func TestAddresses(t *testing.T) {
 	if err := New(src, Options{AdminAddr: "0.0.0.0:0"}).Listen(); err == nil || !strings.Contains(err.Error(), "loopback") {
 		t.Errorf("the admin port may be bound to all addresses: %v", err)
 	}
-	src.Registry = metrics.NewRegistry(metrics.MeshOptions{}, nil)
+	src = w.sources()
 	taken := New(src, Options{StatusAddr: w.server.StatusAddr().String(), HealthAddr: "127.0.0.1:0"})
 	var op *net.OpError
 	if err := taken.Run(t.Context()); !errors.As(err, &op) || !strings.Contains(err.Error(), "status port") {
 		t.Errorf("an address in use: %v", err)
 	}
-	src.Registry = metrics.NewRegistry(metrics.MeshOptions{}, nil)
+	src = w.sources()
 	none := New(src, Options{HealthAddr: "127.0.0.1:0"})
 	if err := none.Listen(); err != nil || none.AdminAddr() != nil || none.HealthAddr() == nil {
 		t.Errorf("%v %v %v", err, none.AdminAddr(), none.HealthAddr())

@@ -8,7 +8,7 @@ import (
 
 // prometheusHandler answers on 15090: the proxy's metrics and nothing else.
 func (s *Server) prometheusHandler() http.Handler {
-	h := s.filtered(s.src.Registry.ProxyHandler())
+	h := s.filtered(s.src.Registry().ProxyHandler())
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if squeeze(r.URL.Path) != "/stats/prometheus" {
 			w.WriteHeader(http.StatusNotFound)

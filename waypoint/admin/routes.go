@@ -14,7 +14,7 @@ import (
 // are static, and a waypoint has hardly any other. There is one per HTTP connection manager, so names repeat.
 func (s *Server) routeSection(names keep) proto.Message {
 	d := &adminv3.RoutesConfigDump{}
-	for _, e := range s.src.XDS.Snapshot(xdsclient.TypeListener).Entries {
+	for _, e := range s.src.XDS().Snapshot(xdsclient.TypeListener).Entries {
 		l := &listenerv3.Listener{}
 		if e.Accepted == nil || proto.Unmarshal(e.Accepted.Bytes(), l) != nil {
 			continue
@@ -25,7 +25,7 @@ func (s *Server) routeSection(names keep) proto.Message {
 			})
 		}
 	}
-	for _, e := range kept(s.src.XDS.Snapshot(xdsclient.TypeRoute), names) {
+	for _, e := range kept(s.src.XDS().Snapshot(xdsclient.TypeRoute), names) {
 		r := &adminv3.RoutesConfigDump_DynamicRouteConfig{ErrorState: errorState(e.Failure), LastUpdated: timestamp(e.LastUpdated)}
 		if e.Accepted != nil {
 			r.VersionInfo, r.RouteConfig = e.Accepted.Version, redact(e.Accepted.Any())

@@ -31,7 +31,7 @@ func (s *Server) sections(names keep, endpoints bool) []section {
 		return section{kind.ProtoReflect().Descriptor(), func() proto.Message { return build(names) }}
 	}
 	all := []section{
-		of(&adminv3.BootstrapConfigDump{}, func(keep) proto.Message { return s.bootstrapSection() }),
+		of(&adminv3.BootstrapConfigDump{}, s.bootstrapSection),
 		of(&adminv3.ClustersConfigDump{}, s.clusterSection),
 		of(&adminv3.EcdsConfigDump{}, s.extensionSection),
 	}
@@ -46,21 +46,11 @@ func (s *Server) sections(names keep, endpoints bool) []section {
 	)
 }
 
-func (s *Server) bootstrapSection() proto.Message {
-	b := s.src.Bootstrap
-	if b == nil {
-		b = s.defaultBootstrap()
-	}
-	b = proto.Clone(b).(*bootstrapv3.Bootstrap)
-	redactMessage(b.ProtoReflect(), false)
-	return &adminv3.BootstrapConfigDump{Bootstrap: b, LastUpdated: timestamppb.New(s.src.Started)}
-}
-
-// defaultBootstrap says in Envoy's words what this program does: everything by delta ADS.
-func (s *Server) defaultBootstrap() *bootstrapv3.Bootstrap {
+// bootstrapSection says in Envoy's words what this program does: everything by delta ADS.
+func (s *Server) bootstrapSection(keep) proto.Message {
 	ads := &corev3.ConfigSource{ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}}, ResourceApiVersion: corev3.ApiVersion_V3}
 	b := &bootstrapv3.Bootstrap{
-		Node: s.src.Node,
+		Node: s.src.Node(),
 		DynamicResources: &bootstrapv3.Bootstrap_DynamicResources{
 			LdsConfig: ads, CdsConfig: ads,
 			AdsConfig: &corev3.ApiConfigSource{ApiType: corev3.ApiConfigSource_DELTA_GRPC, TransportApiVersion: corev3.ApiVersion_V3},
@@ -69,11 +59,13 @@ func (s *Server) defaultBootstrap() *bootstrapv3.Bootstrap {
 	if a := s.AdminAddr(); a != nil {
 		b.Admin = &bootstrapv3.Admin{Address: parseAddress(a.String())}
 	}
-	return b
+	b = proto.CloneOf(b) // the node is the proxy's own, and neither redaction nor a mask may change it
+	redactMessage(b.ProtoReflect(), false)
+	return &adminv3.BootstrapConfigDump{Bootstrap: b, LastUpdated: timestamppb.New(s.src.Started())}
 }
 
 func (s *Server) clusterSection(names keep) proto.Message {
-	snap := s.src.XDS.Snapshot(xdsclient.TypeCluster)
+	snap := s.src.XDS().Snapshot(xdsclient.TypeCluster)
 	d := &adminv3.ClustersConfigDump{VersionInfo: snap.SystemVersion}
 	for _, e := range kept(snap, names) {
 		c := &adminv3.ClustersConfigDump_DynamicCluster{ErrorState: errorState(e.Failure), LastUpdated: timestamp(e.LastUpdated)}
@@ -90,13 +82,13 @@ func (s *Server) clusterSection(names keep) proto.Message {
 
 // warming tells whether a cluster has been accepted and does not serve yet.
 func (s *Server) warming(name string) bool {
-	c := s.src.Clusters()[name]
+	c := s.src.Clusters().All()[name]
 	return c == nil || !c.Config().Warm
 }
 
 func (s *Server) extensionSection(names keep) proto.Message {
 	d := &adminv3.EcdsConfigDump{}
-	for _, e := range kept(s.src.XDS.Snapshot(xdsclient.TypeExtensionConfig), names) {
+	for _, e := range kept(s.src.XDS().Snapshot(xdsclient.TypeExtensionConfig), names) {
 		f := &adminv3.EcdsConfigDump_EcdsFilterConfig{ErrorState: errorState(e.Failure), LastUpdated: timestamp(e.LastUpdated)}
 		f.VersionInfo, f.EcdsFilter = accepted(e)
 		d.EcdsFilters = append(d.EcdsFilters, f)
@@ -107,12 +99,12 @@ func (s *Server) extensionSection(names keep) proto.Message {
 // endpointSection lists what came by EDS, and the endpoints that clusters carry themselves.
 func (s *Server) endpointSection(names keep) proto.Message {
 	d := &adminv3.EndpointsConfigDump{}
-	for _, e := range kept(s.src.XDS.Snapshot(xdsclient.TypeEndpoint), names) {
+	for _, e := range kept(s.src.XDS().Snapshot(xdsclient.TypeEndpoint), names) {
 		c := &adminv3.EndpointsConfigDump_DynamicEndpointConfig{ErrorState: errorState(e.Failure), LastUpdated: timestamp(e.LastUpdated)}
 		c.VersionInfo, c.EndpointConfig = accepted(e)
 		d.DynamicEndpointConfigs = append(d.DynamicEndpointConfigs, c)
 	}
-	for _, e := range kept(s.src.XDS.Snapshot(xdsclient.TypeCluster), names) {
+	for _, e := range kept(s.src.XDS().Snapshot(xdsclient.TypeCluster), names) {
 		c := &clusterv3.Cluster{}
 		if e.Accepted == nil || proto.Unmarshal(e.Accepted.Bytes(), c) != nil || c.GetLoadAssignment() == nil {
 			continue
@@ -129,7 +121,7 @@ func (s *Server) endpointSection(names keep) proto.Message {
 }
 
 func (s *Server) listenerSection(names keep) proto.Message {
-	snap := s.src.XDS.Snapshot(xdsclient.TypeListener)
+	snap := s.src.XDS().Snapshot(xdsclient.TypeListener)
 	d := &adminv3.ListenersConfigDump{VersionInfo: snap.SystemVersion}
 	for _, e := range kept(snap, names) {
 		l := &adminv3.ListenersConfigDump_DynamicListener{Name: e.Name, ErrorState: errorState(e.Failure)}
@@ -145,7 +137,7 @@ func (s *Server) listenerSection(names keep) proto.Message {
 
 func (s *Server) secretSection(names keep) proto.Message {
 	d := &adminv3.SecretsConfigDump{}
-	for _, sec := range s.src.Secrets() {
+	for _, sec := range s.src.Secrets().Secrets() {
 		if !names(sec.Name) {
 			continue
 		}

@@ -9,7 +9,7 @@ import (
 // seriesPage answers /series: how many label sets Istio's metrics have, how many did not fit, and which labels have many values; with
 // ?format=json as JSON. Envoy has no such page, and no bound.
 func (s *Server) seriesPage(w http.ResponseWriter, r *http.Request) {
-	c := s.src.Registry.Mesh.Cardinality()
+	c := s.src.Registry().Mesh.Cardinality()
 	if r.URL.Query().Get("format") == "json" {
 		answerJSON(w, c)
 		return

@@ -58,9 +58,8 @@ const (
 
 var portNames = [portCount]string{"admin", "status", "health", "prometheus"}
 
-// New makes a Server and registers its figures in src.Registry. Nothing is bound yet.
+// New makes a Server and registers its figures in src.Registry(). Nothing is bound yet.
 func New(src Sources, o Options) *Server {
-	src.orEmpty()
 	if o.Logger == nil {
 		o.Logger = slog.Default()
 	}
@@ -68,7 +67,7 @@ func New(src Sources, o Options) *Server {
 	s.inclusion = newInclusion(src.Included)
 	s.registerStats()
 	s.registerIncluded()
-	src.Registry.Agent.MustRegister(figures.NewTable("", s.agentMetrics()))
+	src.Registry().Agent.MustRegister(figures.NewTable("", s.agentMetrics()))
 	return s
 }
 

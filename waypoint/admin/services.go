@@ -37,7 +37,7 @@ type serviceEndpoint struct {
 
 // servicesPage answers /services: all of them, by host name, or one with its details.
 func (s *Server) servicesPage(w http.ResponseWriter, r *http.Request) {
-	views, clusters := s.src.Program().Services(), s.src.Clusters()
+	views, clusters := s.src.Program().Services(), s.src.Clusters().All()
 	out := []service{}
 	if host := r.URL.Query().Get("host"); host != "" {
 		view := views[host]

@@ -15,7 +15,7 @@ func (s *Server) state() adminv3.ServerInfo_State {
 		return adminv3.ServerInfo_DRAINING
 	case s.ready() == nil:
 		return adminv3.ServerInfo_LIVE
-	case s.src.XDS.Stats(xdsclient.TypeCluster).Accepted == 0:
+	case s.src.XDS().Stats(xdsclient.TypeCluster).Accepted == 0:
 		return adminv3.ServerInfo_PRE_INITIALIZING
 	}
 	return adminv3.ServerInfo_INITIALIZING

@@ -10,7 +10,7 @@ import (
 func (s *Server) statsPage(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	if q.Get("format") == "prometheus" {
-		s.filtered(s.src.Registry.ProxyHandler()).ServeHTTP(w, r)
+		s.filtered(s.src.Registry().ProxyHandler()).ServeHTTP(w, r)
 		return
 	}
 	var keep func(string) bool
@@ -22,12 +22,12 @@ func (s *Server) statsPage(w http.ResponseWriter, r *http.Request) {
 		}
 		keep = re.MatchString
 	}
-	write := s.src.Registry.Stats.WriteText
+	write := s.src.Registry().Stats.WriteText
 	contentType := plainText
 	switch format := q.Get("format"); format {
 	case "", "text":
 	case "json":
-		write, contentType = s.src.Registry.Stats.WriteJSON, jsonText
+		write, contentType = s.src.Registry().Stats.WriteJSON, jsonText
 	default:
 		http.Error(w, "format "+format+" is not known; usage: /stats?format=(text|json|prometheus)", http.StatusBadRequest)
 		return

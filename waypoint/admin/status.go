@@ -8,7 +8,7 @@ import (
 
 // statusHandler answers on 15020 as pilot-agent does.
 func (s *Server) statusHandler() http.Handler {
-	merged := s.filtered(s.src.Registry.MergedHandler())
+	merged := s.filtered(s.src.Registry().MergedHandler())
 	mux := map[string]http.Handler{
 		readyPath:           http.HandlerFunc(s.healthz),
 		"/stats/prometheus": merged,
@@ -43,7 +43,7 @@ func (s *Server) agentQuit(w http.ResponseWriter, _ *http.Request) {
 func (s *Server) agentDrain(w http.ResponseWriter, _ *http.Request) {
 	ok(w)
 	s.log.Info("handling /drain, starting drain")
-	s.src.Drain(true)
+	s.src.StartDrain(true)
 }
 
 func noDNS(w http.ResponseWriter, _ *http.Request) {

@@ -12,7 +12,7 @@ import (
 // As many may look at requests as there is room for, and whoever goes makes room for the next.
 func TestWatchersComeAndGo(t *testing.T) {
 	w := newWorld(t)
-	all := w.server.src.Tap
+	all := w.server.src.Tap()
 	look := func() (status int, leave func()) {
 		ctx, cancel := context.WithCancel(t.Context())
 		r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+w.server.AdminAddr().String()+"/tap", nil)

@@ -50,23 +50,23 @@ type TopPolicy struct {
 
 // topPage answers /top, and so keeps the counting of routes on for another half minute.
 func (s *Server) topPage(w http.ResponseWriter, _ *http.Request) {
-	t := Top{Node: s.src.Node.GetId(), Policies: []TopPolicy{}, Failures: s.src.Failures(), Causes: map[failures.Cause]string{}, State: s.state().String(), Problems: s.src.Problems()}
+	t := Top{Node: s.src.Node().GetId(), Policies: []TopPolicy{}, Failures: s.src.Failures().All(), Causes: map[failures.Cause]string{}, State: s.state().String(), Problems: s.src.Problems().Now()}
 	for i := range t.Failures {
 		t.Causes[t.Failures[i].Cause] = t.Failures[i].Cause.Title()
 	}
 	if err := s.src.Ready(); err != nil {
 		t.Waiting = err.Error()
 	}
-	now := s.src.XDS.Status()
+	now := s.src.XDS().Status()
 	t.Control = TopControl{Connected: now.Connected, Since: now.Since}
 	if !now.Connected {
 		t.Control.Error = now.LastError
 	}
-	t.Routes, t.Since = s.src.Registry.Routes.Snapshot()
+	t.Routes, t.Since = s.src.Registry().Routes.Snapshot()
 	if t.Routes == nil {
 		t.Routes = []metrics.RouteCounts{}
 	}
-	for l, n := range s.src.Registry.Decisions.All {
+	for l, n := range s.src.Registry().Decisions.All {
 		t.Policies = append(t.Policies, TopPolicy{l.Policy, l.Action, l.Result(), l.Enforcement(), n})
 	}
 	t.At = time.Now()

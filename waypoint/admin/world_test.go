@@ -36,11 +36,15 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -134,41 +138,61 @@ func newWorld(t *testing.T, extra ...proto.Message) *world {
 
 func (w *world) sources() Sources {
 	return Sources{
-		Node:    &corev3.Node{Id: nodeID, Cluster: "w.ns"},
-		Version: "1.2.3", Revision: "0123456789abcdef", Started: time.Now(),
+		Proxy:   &proxy{world: w, started: time.Now(), registry: metrics.NewRegistry(metrics.MeshOptions{Version: "1.31.0"}, nil)},
+		Version: "1.2.3", Revision: "0123456789abcdef",
 		Settings: []bootstrap.Report{{Field: "env FOO", Value: "bar", Why: "has no effect here", Loud: true}},
-		XDS:      w.client,
-		Secrets:  w.secrets.Secrets,
-		Report:   w.report.Load,
-		Problems: func() []problems.Problem {
-			list := []problems.Problem{}
-			for _, b := range w.report.Load().Behind {
-				p := problems.Problem{Kind: problems.Refused, Reason: b.Reason, Affects: b.Resource, Serves: problems.Nobody}
-				if b.LastGood {
-					p.Kind, p.Serves = problems.Behind, problems.LastGood
-				}
-				list = append(list, p)
-			}
-			return list
-		},
-		Clusters: w.clusters.All,
-		Listeners: func() []Listener {
-			return []Listener{{"connect_terminate", []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:15008"), netip.MustParseAddrPort("[::]:15008")}}}
-		},
-		Workloads: func() int { return 7 },
-		Ready: func() error {
-			if err := w.ready.Load(); err != nil {
-				return *err
-			}
-			return nil
-		},
-		Draining:   w.draining.Load,
-		Drain:      func(skipExit bool) { w.drained <- skipExit },
-		Quit:       func() { w.quit <- struct{}{} },
-		ReopenLogs: func() error { return <-w.reopened },
-		Registry:   metrics.NewRegistry(metrics.MeshOptions{Version: "1.31.0"}, nil),
-		Level:      &slog.LevelVar{},
+		Quit:     func() { w.quit <- struct{}{} },
+		Level:    &slog.LevelVar{},
 	}
+}
+
+// proxy is a world as one Server sees it, which needs a registry of its own.
+type proxy struct {
+	*world
+	started  time.Time
+	registry *metrics.Registry
+	tap      tap.Tap
+}
+
+func (p *proxy) Node() *corev3.Node           { return &corev3.Node{Id: nodeID, Cluster: "w.ns"} }
+func (p *proxy) Started() time.Time           { return p.started }
+func (p *proxy) XDS() *xdsclient.Client       { return p.client }
+func (p *proxy) Secrets() *identity.Store     { return p.secrets }
+func (p *proxy) Clusters() *cluster.Manager   { return p.clusters }
+func (p *proxy) Registry() *metrics.Registry  { return p.registry }
+func (p *proxy) Report() *config.Report       { return p.report.Load() }
+func (p *proxy) Failures() *diagnosis.Log     { return diagnosis.NewLog(eventlog.New(nil)) }
+func (p *proxy) Tap() *tap.Tap                { return &p.tap }
+func (p *proxy) Workloads() int               { return 7 }
+func (p *proxy) Connections() (uint64, int64) { return 7, 3 }
+func (p *proxy) Draining() bool               { return p.draining.Load() }
+func (p *proxy) StartDrain(skipExit bool)     { p.drained <- skipExit }
+func (p *proxy) ReopenLogs() error            { return <-p.reopened }
+
+func (p *proxy) Program() *program.Program {
+	return &program.Program{Listeners: []*program.Listener{{
+		Name: "connect_terminate", Addresses: []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:15008"), netip.MustParseAddrPort("[::]:15008")},
+	}}}
+}
+
+func (p *proxy) Problems() *problems.List {
+	return problems.New(nil, nil, func() (list []problems.Problem) {
+		for _, b := range p.Report().Behind {
+			one := problems.Problem{Kind: problems.Refused, Reason: b.Reason, Affects: b.Resource, Serves: problems.Nobody}
+			if b.LastGood {
+				one.Kind, one.Serves = problems.Behind, problems.LastGood
+			}
+			list = append(list, one)
+		}
+		return list
+	})
+}
+
+func (p *proxy) Ready() error {
+	if err := p.ready.Load(); err != nil {
+		return *err
+	}
+	return nil
 }
 
 // sample reads a DiscoveryResponse.

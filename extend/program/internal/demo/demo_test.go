@@ -22,7 +22,7 @@ func options(out *bytes.Buffer) Options {
 	return Options{
 		AnyPort: true, Out: out, Version: "0.1.0", Log: slog.New(slog.DiscardHandler),
 		Admin: func(s *waypoint.Server, _ []bootstrap.Report, level *slog.LevelVar, _ func()) admin.Sources {
-			return admin.Sources{Node: s.Node(), XDS: s.XDS(), Registry: s.Registry(), Tap: s.Tap(), Level: level, Ready: s.Ready}
+			return admin.Sources{Proxy: s, Level: level}
 		},
 	}
 }
