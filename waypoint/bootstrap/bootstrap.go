@@ -1,9 +1,12 @@
 package bootstrap
 
 import (
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -57,9 +60,6 @@ type Bootstrap struct {
 	// Concurrency is the number of threads to use (GOMAXPROCS); 0: all. From --concurrency, ProxyConfig, or
 	// ISTIO_CPU_LIMIT, which keeps a pod with two CPUs on a large machine from being throttled.
 	Concurrency int
-	// KeepFragment (HTTP_STRIP_FRAGMENT_FROM_PATH_UNSAFE_IF_DISABLED=false) is set when the author wants
-	// URL fragments kept. Stripping (the default) is what keeps `/a#x` and `/a` under one policy.
-	KeepFragment bool
 	// LogReasons (GOWAYPOINT_ACCESS_LOG_REASON, in ProxyConfig.proxyMetadata or the environment): see waypoint.Config.LogReasons.
 	LogReasons bool
 	// InsecureRegistries (WASM_INSECURE_REGISTRIES, separated by commas): see waypoint.Config.InsecureRegistries.
@@ -115,8 +115,6 @@ type Ports struct {
 type Drain struct {
 	// Termination (ProxyConfig.terminationDrainDuration, 5 s) is how long to serve on, unless ExitOnZero.
 	Termination time.Duration
-	// Drain (ProxyConfig.drainDuration, 45 s) is how long listeners stay open while draining.
-	Drain time.Duration
 	// ExitOnZero (EXIT_ON_ZERO_ACTIVE_CONNECTIONS) waits until no connection is left instead.
 	ExitOnZero bool
 	// Minimum (MINIMUM_DRAIN_DURATION, 5 s) passes before connections are counted: clients that have not
@@ -129,17 +127,14 @@ const istiodHost = "istiod.istio-system.svc"
 
 // Load works out the bootstrap. Errors are settings without which the waypoint must not run.
 func Load(o Options) (*Bootstrap, error) {
-	if o.Root == "" {
-		o.Root = "."
-	}
 	flags, flagReports, err := ParseFlags(o.Args)
 	if err != nil {
 		return nil, err
 	}
-	rep := &reports{list: flagReports}
+	rep := new(reports(flagReports))
 	env := newEnviron(o.Env, rep)
 	env.reportNotHonoured()
-	b := &Bootstrap{Flags: flags, Root: o.Root}
+	b := &Bootstrap{Flags: flags, Root: cmp.Or(o.Root, ".")}
 
 	if err := b.readPodInfo(env); err != nil {
 		return nil, err
@@ -160,7 +155,6 @@ func Load(o Options) (*Bootstrap, error) {
 	}
 	b.Drain = Drain{
 		Termination: b.ProxyConfig.GetTerminationDrainDuration().AsDuration(),
-		Drain:       b.ProxyConfig.GetDrainDuration().AsDuration(),
 		ExitOnZero:  env.boolean("EXIT_ON_ZERO_ACTIVE_CONNECTIONS", false),
 		Minimum:     env.duration("MINIMUM_DRAIN_DURATION", 5*time.Second),
 	}
@@ -169,23 +163,18 @@ func Load(o Options) (*Bootstrap, error) {
 	b.buildOwn(env)
 	b.MaxConnections = maxConnections(b.ProxyConfig, env)
 	b.FileDebounce = env.duration("FILE_DEBOUNCE_DURATION", 100*time.Millisecond)
-	b.KeepFragment = !env.boolean("HTTP_STRIP_FRAGMENT_FROM_PATH_UNSAFE_IF_DISABLED", true)
-	if b.KeepFragment {
+	if !env.boolean("HTTP_STRIP_FRAGMENT_FROM_PATH_UNSAFE_IF_DISABLED", true) {
 		rep.add(true, "env HTTP_STRIP_FRAGMENT_FROM_PATH_UNSAFE_IF_DISABLED", "false", "fragments are stripped all the same, so that policy and backend see one path")
 	}
 	if err := b.buildIdentity(env); err != nil {
 		return nil, err
 	}
-	b.Stats = newStats(b.ProxyConfig, b.Annotations, b.Drain.ExitOnZero, b.IPs, rep)
-	b.Node, err = newNode(nodeInput{
-		flags: flags, env: env, ips: b.IPs, labels: b.Labels, annotations: b.Annotations,
-		proxyConfig: b.ProxyConfig, ports: b.Ports, exitOnZero: b.Drain.ExitOnZero,
-		pilotSAN: b.Discovery.ServerName, version: o.Version,
-	})
-	if err != nil {
+	b.Stats = b.newStats(rep)
+	if b.Node, err = b.newNode(env, o.Version); err != nil {
 		return nil, err
 	}
-	b.Reports = rep.sorted()
+	b.Reports = *rep
+	slices.SortStableFunc(b.Reports, func(a, b Report) int { return strings.Compare(a.Field, b.Field) })
 	return b, nil
 }
 
@@ -196,16 +185,15 @@ func (b *Bootstrap) readPodInfo(env environ) error {
 	}
 	// ISTIO_METAJSON_LABELS has lower precedence than the pod's own labels.
 	b.Labels = map[string]string{}
-	if text := env.vars["ISTIO_METAJSON_LABELS"]; text != "" {
-		for k, v := range jsonStrings(text) {
-			b.Labels[k] = v
+	var static map[string]any
+	_ = json.Unmarshal([]byte(env.vars["ISTIO_METAJSON_LABELS"]), &static) // what is no object is reported with the metadata
+	for k, v := range static {
+		if text, ok := v.(string); ok {
+			b.Labels[k] = text
 		}
 	}
-	for k, v := range labels {
-		if k != "pod-template-hash" { // changes with each rollout and means nothing to istiod
-			b.Labels[k] = v
-		}
-	}
+	delete(labels, "pod-template-hash") // changes with each rollout and means nothing to istiod
+	maps.Copy(b.Labels, labels)
 	if b.Annotations, err = readPodInfo(b.Root, "annotations"); err != nil {
 		return err
 	}

@@ -116,12 +116,12 @@ func render(t *testing.T, o Options) string {
 	fmt.Fprintf(&out, "token %s\n", b.Discovery.TokenFile)
 	fmt.Fprintf(&out, "ca %s as %s headers=%v identity=%s/%s/%s key=%+v ttl=%v grace=%g±%g mounted=%v output=%q\n", id.CSR.Address, id.CSR.ServerName,
 		id.CSR.Headers, id.CSR.TrustDomain, id.CSR.Namespace, id.CSR.ServiceAccount, id.CSR.Key, id.CSR.TTL, id.CSR.GraceRatio, id.CSR.GraceJitter, id.FileMounted, id.OutputDir)
-	fmt.Fprintf(&out, "ports %+v\ndrain %+v\nconcurrency %d keepFragment %v compliance %q extraAnchors %d\n", b.Ports, b.Drain, b.Concurrency, b.KeepFragment, b.CompliancePolicy, len(b.ExtraAnchors))
+	fmt.Fprintf(&out, "ports %+v\ndrain %+v\nconcurrency %d compliance %q extraAnchors %d\n", b.Ports, b.Drain, b.Concurrency, b.CompliancePolicy, len(b.ExtraAnchors))
 	fmt.Fprintf(&out, "stats %+v\n", b.Stats)
 	fmt.Fprintf(&out, "log %q components %q agent %q json=%v\n", b.Flags.ProxyLogLevel, b.Flags.ProxyComponentLogLevel, b.Flags.LogOutputLevel, b.Flags.LogAsJSON)
 	out.WriteString("-- reports --\n")
 	for _, r := range b.Reports {
-		fmt.Fprintln(&out, r)
+		fmt.Fprintf(&out, "%s: %s=%s: %s\n", map[bool]string{false: "info", true: "warning"}[r.Loud], r.Field, r.Value, r.Why)
 	}
 	return out.String()
 }

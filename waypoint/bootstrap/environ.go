@@ -1,9 +1,8 @@
 package bootstrap
 
 import (
+	"cmp"
 	"fmt"
-	"maps"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -26,12 +25,7 @@ func newEnviron(list []string, rep *reports) environ {
 	return e
 }
 
-func (e environ) text(name, def string) string {
-	if v := e.vars[name]; v != "" {
-		return v
-	}
-	return def
-}
+func (e environ) text(name, def string) string { return cmp.Or(e.vars[name], def) }
 
 func envValue[T any](e environ, name string, def T, parse func(string) (T, error)) T {
 	text := e.vars[name]
@@ -115,8 +109,7 @@ var notHonoured = map[string]struct {
 }
 
 func (e environ) reportNotHonoured() {
-	for _, name := range slices.Sorted(maps.Keys(notHonoured)) {
-		n := notHonoured[name]
+	for name, n := range notHonoured {
 		if v := e.vars[name]; v != "" && v != n.harmless {
 			e.rep.add(n.loud, "env "+name, v, n.why)
 		}

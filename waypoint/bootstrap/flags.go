@@ -82,5 +82,5 @@ func ParseFlags(args []string) (Flags, []Report, error) {
 	if f.Role != "waypoint" {
 		return f, nil, fmt.Errorf("role %q is not supported: this program is a waypoint; start it with `proxy waypoint`", f.Role)
 	}
-	return f, rep.list, nil
+	return f, rep, nil
 }

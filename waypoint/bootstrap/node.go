@@ -1,11 +1,11 @@
 package bootstrap
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
-	"net/netip"
 	"slices"
 	"strings"
 
@@ -62,31 +62,17 @@ func checkLabels(labels map[string]string, env environ) error {
 	return nil
 }
 
-// nodeInput is what a node is made of.
-type nodeInput struct {
-	flags               Flags
-	env                 environ
-	ips                 []netip.Addr
-	labels, annotations map[string]string
-	proxyConfig         *meshv1.ProxyConfig
-	ports               Ports
-	exitOnZero          bool
-	pilotSAN            string
-	version             string
-}
-
 // newNode builds the xDS node: ID `waypoint~<ip>~<pod>.<namespace>~<domain>` and the metadata by which
 // istiod recognises the waypoint (pkg/bootstrap/config.go in Istio).
-func newNode(in nodeInput) (*corev3.Node, error) {
-	env := in.env
+func (b *Bootstrap) newNode(env environ, version string) (*corev3.Node, error) {
 	name, namespace := env.vars["POD_NAME"], env.vars["POD_NAMESPACE"]
-	for key, v := range map[string]string{"POD_NAME": name, "POD_NAMESPACE": namespace, "--domain": in.flags.Domain} {
+	for key, v := range map[string]string{"POD_NAME": name, "POD_NAMESPACE": namespace, "--domain": b.Flags.Domain} {
 		if v == "" || strings.Contains(v, "~") {
 			return nil, fmt.Errorf("%s is %q: it is part of the node ID by which istiod knows this pod", key, v)
 		}
 	}
 	meta := map[string]any{}
-	for k, v := range in.proxyConfig.GetProxyMetadata() {
+	for k, v := range b.ProxyConfig.GetProxyMetadata() {
 		if name, ok := strings.CutPrefix(k, "ISTIO_META_"); ok {
 			meta[name] = v
 		}
@@ -120,25 +106,25 @@ func newNode(in nodeInput) (*corev3.Node, error) {
 	set("NAME", name)
 	set("NAMESPACE", namespace)
 	set("SERVICE_ACCOUNT", env.vars["SERVICE_ACCOUNT"])
-	set("OUTLIER_LOG_PATH", in.flags.OutlierLogPath)
-	ips := make([]string, len(in.ips))
-	for i, ip := range in.ips {
+	set("OUTLIER_LOG_PATH", b.Flags.OutlierLogPath)
+	ips := make([]string, len(b.IPs))
+	for i, ip := range b.IPs {
 		ips[i] = ip.String()
 	}
 	meta["INSTANCE_IPS"] = strings.Join(ips, ",")
-	meta["ENVOY_STATUS_PORT"] = in.ports.Health
-	meta["ENVOY_PROMETHEUS_PORT"] = in.ports.Prometheus
+	meta["ENVOY_STATUS_PORT"] = b.Ports.Health
+	meta["ENVOY_PROMETHEUS_PORT"] = b.Ports.Prometheus
 	meta["METADATA_DISCOVERY"] = "true" // forced for waypoints, as a string: istiod's StringBool
-	meta["EXIT_ON_ZERO_ACTIVE_CONNECTIONS"] = fmt.Sprint(in.exitOnZero)
-	meta["PILOT_SAN"] = []any{in.pilotSAN}
-	if len(in.labels) > 0 {
-		meta["LABELS"] = anyMap(in.labels)
+	meta["EXIT_ON_ZERO_ACTIVE_CONNECTIONS"] = fmt.Sprint(b.Drain.ExitOnZero)
+	meta["PILOT_SAN"] = []any{b.Discovery.ServerName}
+	if len(b.Labels) > 0 {
+		meta["LABELS"] = b.Labels
 	}
-	if len(in.annotations) > 0 {
-		meta["ANNOTATIONS"] = anyMap(in.annotations)
+	if len(b.Annotations) > 0 {
+		meta["ANNOTATIONS"] = b.Annotations
 	}
 	// Its presence is what makes istiod list this proxy in proxy-status.
-	pc, err := protojson.Marshal(in.proxyConfig)
+	pc, err := protojson.Marshal(b.ProxyConfig)
 	if err != nil {
 		return nil, fmt.Errorf("encoding ProxyConfig for the node: %w", err)
 	}
@@ -154,21 +140,13 @@ func newNode(in nodeInput) (*corev3.Node, error) {
 	}
 	text := func(key string) string { s, _ := meta[key].(string); return s }
 	return &corev3.Node{
-		Id:                   "waypoint~" + ips[0] + "~" + name + "." + namespace + "~" + in.flags.Domain,
-		Cluster:              serviceCluster(in.proxyConfig, in.labels, text("WORKLOAD_NAME"), namespace),
+		Id:                   "waypoint~" + ips[0] + "~" + name + "." + namespace + "~" + b.Flags.Domain,
+		Cluster:              serviceCluster(b.ProxyConfig, b.Labels, text("WORKLOAD_NAME"), namespace),
 		Metadata:             st,
-		Locality:             locality(in.labels),
+		Locality:             locality(b.Labels),
 		UserAgentName:        "gowaypoint",
-		UserAgentVersionType: buildVersion(in.version),
+		UserAgentVersionType: buildVersion(version),
 	}, nil
-}
-
-func anyMap(m map[string]string) map[string]any {
-	out := make(map[string]any, len(m))
-	for k, v := range m {
-		out[k] = v
-	}
-	return out
 }
 
 // serviceCluster follows Istio's rules for node.cluster, which istiod uses as OpenTelemetry's service.name.
@@ -178,12 +156,7 @@ func serviceCluster(pc *meshv1.ProxyConfig, labels map[string]string, workload, 
 	case *meshv1.ProxyConfig_ServiceCluster:
 		name = c.ServiceCluster
 	case *meshv1.ProxyConfig_TracingServiceName_:
-		canonical := labels["service.istio.io/canonical-name"]
-		for _, alternative := range []string{labels["app.kubernetes.io/name"], labels["app"], workload, defaultServiceCluster} {
-			if canonical == "" {
-				canonical = alternative
-			}
-		}
+		canonical := cmp.Or(labels["service.istio.io/canonical-name"], labels["app.kubernetes.io/name"], labels["app"], workload, defaultServiceCluster)
 		switch c.TracingServiceName {
 		case meshv1.ProxyConfig_CANONICAL_NAME_ONLY:
 			name = canonical
@@ -191,24 +164,16 @@ func serviceCluster(pc *meshv1.ProxyConfig, labels map[string]string, workload, 
 			return canonical + "." + namespace
 		}
 	}
-	switch {
-	case name != "" && name != defaultServiceCluster:
+	if name != "" && name != defaultServiceCluster {
 		return name
-	case labels["app"] != "":
-		return labels["app"] + "." + namespace
-	case workload != "":
-		return workload + "." + namespace
 	}
-	return defaultServiceCluster + "." + namespace
+	return cmp.Or(labels["app"], workload, defaultServiceCluster) + "." + namespace
 }
 
 // locality reads the label topology.istio.io/locality (or istio-locality), whose parts are separated by
 // "/" or, because labels may not hold that, by ".". istiod prefers the Kubernetes node's labels.
 func locality(labels map[string]string) *corev3.Locality {
-	text := labels[localityLabel]
-	if text == "" {
-		text = labels[oldLocalityLabel]
-	}
+	text := cmp.Or(labels[localityLabel], labels[oldLocalityLabel])
 	if text == "" {
 		return nil
 	}

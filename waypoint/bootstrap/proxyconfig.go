@@ -223,12 +223,9 @@ func reportProxyConfig(pc *meshv1.ProxyConfig, rep *reports) {
 func valueText(fd protoreflect.FieldDescriptor, v protoreflect.Value) string {
 	one := (&meshv1.ProxyConfig{}).ProtoReflect()
 	one.Set(fd, v)
-	js, err := protojson.Marshal(one.Interface())
-	if err != nil {
-		return "(set)"
-	}
 	var members map[string]any // protojson varies its spacing on purpose; reports are compared
-	if json.Unmarshal(js, &members) != nil {
+	js, err := protojson.Marshal(one.Interface())
+	if err != nil || json.Unmarshal(js, &members) != nil {
 		return "(set)"
 	}
 	if text, ok := members[fd.JSONName()].(string); ok {

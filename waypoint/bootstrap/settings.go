@@ -3,11 +3,8 @@ package bootstrap
 import (
 	"encoding/json"
 	"fmt"
-	"maps"
 	"net"
-	"net/netip"
 	"path/filepath"
-	"slices"
 	"strings"
 	"time"
 
@@ -114,11 +111,8 @@ func serverName(address, override string) string {
 
 // Stats says which of Envoy's statistics are kept and how they are shaped.
 type Stats struct {
-	Inclusion                             // a statistic is kept if any pattern matches
-	Asked            Inclusion            // those of them that are not Istio's own: what somebody wants besides
-	ExtraTags        []string             // labels that Telemetry resources add; they show whether or not they are listed, as from Istio's proxy
+	Asked            Inclusion            // what somebody wants beside those that Istio always keeps
 	Buckets          map[string][]float64 // histogram name prefix → bucket bounds
-	FlushInterval    time.Duration        // 5 s
 	EvictionInterval time.Duration        // 0: never
 	LocalhostOnly    bool                 // METRICS_LOCALHOST_ACCESS_ONLY: 15090 on loopback
 }
@@ -129,80 +123,52 @@ type Inclusion struct {
 	Regexps            []string // of the whole name
 }
 
-// newStats merges ProxyConfig.proxyStatsMatcher, or the annotations in its place, with what Istio always
-// keeps. "{pod_ip}" in a pattern stands for each address of the pod.
-func newStats(pc *meshv1.ProxyConfig, annotations map[string]string, exitOnZero bool, ips []netip.Addr, rep *reports) Stats {
-	pick := func(annotation string, configured []string, asked *[]string, always ...string) []string {
-		list := slices.Clone(configured)
-		if v := annotations["sidecar.istio.io/"+annotation]; v != "" {
+// newStats reads ProxyConfig.proxyStatsMatcher, or the annotations in its place. "{pod_ip}" in a pattern stands for each address of the pod.
+// extraStatTags needs no reading: labels that Telemetry resources add show whether or not they are listed, as from Istio's proxy.
+func (b *Bootstrap) newStats(rep *reports) Stats {
+	const prefix = "sidecar.istio.io/"
+	pick := func(annotation string, list []string) (asked []string) {
+		if v := b.Annotations[prefix+annotation]; v != "" {
 			list = strings.Split(v, ",") // instead of, not besides, ProxyConfig
 		}
 		for _, pattern := range list {
 			if !strings.Contains(pattern, "{pod_ip}") {
-				*asked = append(*asked, pattern)
+				asked = append(asked, pattern)
 				continue
 			}
-			for _, ip := range ips {
-				*asked = append(*asked, strings.ReplaceAll(pattern, "{pod_ip}", ip.String()))
+			for _, ip := range b.IPs {
+				asked = append(asked, strings.ReplaceAll(pattern, "{pod_ip}", ip.String()))
 			}
 		}
-		return append(slices.Clone(*asked), always...)
-	}
-	suffixes := []string{"rbac.allowed", "rbac.denied", "shadow_allowed", "shadow_denied"}
-	if exitOnZero {
-		suffixes = append(suffixes, "downstream_cx_active")
-	}
-	m := pc.GetProxyStatsMatcher()
-	s := Stats{
-		FlushInterval: 5 * time.Second,
-		LocalhostOnly: pc.GetProxyMetadata()["METRICS_LOCALHOST_ACCESS_ONLY"] == "true",
-	}
-	s.Inclusion = Inclusion{
-		Prefixes: pick("statsInclusionPrefixes", m.GetInclusionPrefixes(), &s.Asked.Prefixes, "reporter=", "cluster_manager", "listener_manager",
-			"server", "cluster.xds-grpc", "wasm", "component", "istio", "workload_discovery"),
-		Suffixes: pick("statsInclusionSuffixes", m.GetInclusionSuffixes(), &s.Asked.Suffixes, suffixes...),
-		Regexps:  pick("statsInclusionRegexps", m.GetInclusionRegexps(), &s.Asked.Regexps, `vhost\.*\.route\.*`),
-	}
-	for _, tag := range append(slices.Clone(pc.GetExtraStatTags()), strings.Split(annotations["sidecar.istio.io/extraStatTags"], ",")...) {
-		if tag != "" && !slices.Contains(s.ExtraTags, tag) {
-			s.ExtraTags = append(s.ExtraTags, tag)
-		}
+		return asked
 	}
 	bad := func(annotation, why string) {
-		name := "sidecar.istio.io/" + annotation
-		rep.add(true, "annotation "+name, annotations[name], why)
+		rep.add(true, "annotation "+prefix+annotation, b.Annotations[prefix+annotation], why)
 	}
-	if v := annotations["sidecar.istio.io/statsHistogramBuckets"]; v != "" {
-		if err := json.Unmarshal([]byte(v), &s.Buckets); err != nil {
-			bad("statsHistogramBuckets", "is not a JSON object of prefix to bounds; the default buckets are used")
+	interval := func(annotation string) time.Duration {
+		text := b.Annotations[prefix+annotation]
+		d, err := time.ParseDuration(text)
+		if text != "" && (err != nil || d <= 0) {
+			bad(annotation, "is not a positive duration; the default is used")
 		}
+		return max(d, 0)
 	}
-	if annotations["sidecar.istio.io/statsHistogramBins"] != "" {
+	m := b.ProxyConfig.GetProxyStatsMatcher()
+	s := Stats{
+		Asked: Inclusion{
+			Prefixes: pick("statsInclusionPrefixes", m.GetInclusionPrefixes()),
+			Suffixes: pick("statsInclusionSuffixes", m.GetInclusionSuffixes()),
+			Regexps:  pick("statsInclusionRegexps", m.GetInclusionRegexps()),
+		},
+		EvictionInterval: interval("statsEvictionInterval"),
+		LocalhostOnly:    b.ProxyConfig.GetProxyMetadata()["METRICS_LOCALHOST_ACCESS_ONLY"] == "true",
+	}
+	interval("statsFlushInterval") // only checked: a scrape sees the values of its moment
+	if v := b.Annotations[prefix+"statsHistogramBuckets"]; v != "" && json.Unmarshal([]byte(v), &s.Buckets) != nil {
+		bad("statsHistogramBuckets", "is not a JSON object of prefix to bounds; the default buckets are used")
+	}
+	if b.Annotations[prefix+"statsHistogramBins"] != "" {
 		bad("statsHistogramBins", "histograms have fixed bounds; use statsHistogramBuckets")
 	}
-	for name, d := range map[string]*time.Duration{"statsFlushInterval": &s.FlushInterval, "statsEvictionInterval": &s.EvictionInterval} {
-		if v := annotations["sidecar.istio.io/"+name]; v != "" {
-			if parsed, err := time.ParseDuration(v); err != nil || parsed <= 0 {
-				bad(name, "is not a positive duration; the default is used")
-			} else {
-				*d = parsed
-			}
-		}
-	}
 	return s
-}
-
-// jsonStrings reads a JSON object's string members.
-func jsonStrings(text string) map[string]string {
-	var all map[string]any
-	if json.Unmarshal([]byte(text), &all) != nil {
-		return nil // reported with the metadata
-	}
-	out := map[string]string{}
-	for _, k := range slices.Sorted(maps.Keys(all)) {
-		if s, ok := all[k].(string); ok {
-			out[k] = s
-		}
-	}
-	return out
 }
