@@ -133,6 +133,14 @@ func parseRoots(data []byte) (certs []*x509.Certificate, leftOut []string, err e
 	}
 }
 
+func poolOf(certs []*x509.Certificate) *x509.CertPool {
+	pool := x509.NewCertPool()
+	for _, c := range certs {
+		pool.AddCert(c)
+	}
+	return pool
+}
+
 // parseCRLs reads every X509 CRL block.
 func parseCRLs(data []byte) ([]*x509.RevocationList, error) {
 	var lists []*x509.RevocationList

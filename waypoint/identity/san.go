@@ -4,11 +4,13 @@ import (
 	"crypto/x509"
 	"fmt"
 	"net"
-	"regexp"
+	"slices"
 	"strings"
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+
+	"github.com/gowaypoint/gowaypoint/authz"
 )
 
 // maxRegexSize bounds a SAN pattern. Istio's patterns are trust-domain prefixes of a few dozen bytes;
@@ -17,50 +19,42 @@ const maxRegexSize = 8 << 10
 
 // sanMatcher decides whether one certificate carries a name of the right kind that matches.
 type sanMatcher struct {
-	kinds []tlsv3.SubjectAltNameMatcher_SanType
-	exact string // set for exact matchers, which DNS names compare by wildcard rules
-	match func(string) bool
-	text  string // for error messages
+	kinds   []tlsv3.SubjectAltNameMatcher_SanType
+	exact   string // set for exact matchers, which DNS names compare by wildcard rules
+	pattern authz.Pattern
+	text    string // for error messages
 }
 
 func (m sanMatcher) matches(c *x509.Certificate) bool {
 	for _, kind := range m.kinds {
-		switch kind {
-		case tlsv3.SubjectAltNameMatcher_URI:
-			for _, u := range uriSANs(c) {
-				if m.match(u) {
-					return true
-				}
-			}
-		case tlsv3.SubjectAltNameMatcher_DNS:
-			for _, n := range c.DNSNames {
-				if m.match(n) || m.exact != "" && dnsNameMatch(m.exact, n) {
-					return true
-				}
-			}
-		case tlsv3.SubjectAltNameMatcher_EMAIL:
-			for _, n := range c.EmailAddresses {
-				if m.match(n) {
-					return true
-				}
-			}
-		case tlsv3.SubjectAltNameMatcher_IP_ADDRESS:
-			for _, ip := range c.IPAddresses {
-				if m.match(ip.String()) {
-					return true
-				}
+		for _, name := range namesOfKind(c, kind) {
+			if m.pattern.Match(name) || kind == tlsv3.SubjectAltNameMatcher_DNS && m.exact != "" && dnsNameMatch(m.exact, name) {
+				return true
 			}
 		}
 	}
 	return false
 }
 
+func namesOfKind(c *x509.Certificate, kind tlsv3.SubjectAltNameMatcher_SanType) (names []string) {
+	switch kind {
+	case tlsv3.SubjectAltNameMatcher_URI:
+		return uriSANs(c)
+	case tlsv3.SubjectAltNameMatcher_DNS:
+		return c.DNSNames
+	case tlsv3.SubjectAltNameMatcher_EMAIL:
+		return c.EmailAddresses
+	case tlsv3.SubjectAltNameMatcher_IP_ADDRESS:
+		for _, ip := range c.IPAddresses {
+			names = append(names, ip.String())
+		}
+	}
+	return names
+}
+
 // newSANMatcher compiles one entry of match_typed_subject_alt_names.
 func newSANMatcher(path string, m *tlsv3.SubjectAltNameMatcher) (sanMatcher, error) {
-	switch m.GetSanType() {
-	case tlsv3.SubjectAltNameMatcher_URI, tlsv3.SubjectAltNameMatcher_DNS,
-		tlsv3.SubjectAltNameMatcher_EMAIL, tlsv3.SubjectAltNameMatcher_IP_ADDRESS:
-	default:
+	if !slices.Contains(anySAN, m.GetSanType()) {
 		return sanMatcher{}, fieldErrorf(path+".san_type", "%v cannot be matched; use URI, DNS, EMAIL or IP_ADDRESS", m.GetSanType())
 	}
 	return compileSAN(path+".matcher", m.GetMatcher(), m.GetSanType())
@@ -73,46 +67,31 @@ var anySAN = []tlsv3.SubjectAltNameMatcher_SanType{
 }
 
 func compileSAN(path string, m *matcherv3.StringMatcher, kinds ...tlsv3.SubjectAltNameMatcher_SanType) (sanMatcher, error) {
-	out := sanMatcher{kinds: kinds}
-	fold := func(s string) string { return s }
-	if m.GetIgnoreCase() {
-		fold = strings.ToLower
-	}
+	out := sanMatcher{kinds: kinds, exact: m.GetExact()}
 	switch p := m.GetMatchPattern().(type) {
 	case *matcherv3.StringMatcher_Exact:
-		want := fold(p.Exact)
-		out.exact = p.Exact
-		out.match = func(s string) bool { return fold(s) == want }
-		out.text = fmt.Sprintf("exact %q", p.Exact)
+		out.pattern, out.text = authz.Exact(p.Exact), fmt.Sprintf("exact %q", p.Exact)
 	case *matcherv3.StringMatcher_Prefix:
-		want := fold(p.Prefix)
-		out.match = func(s string) bool { return strings.HasPrefix(fold(s), want) }
-		out.text = fmt.Sprintf("prefix %q", p.Prefix)
+		out.pattern, out.text = authz.Prefix(p.Prefix), fmt.Sprintf("prefix %q", p.Prefix)
 	case *matcherv3.StringMatcher_Suffix:
-		want := fold(p.Suffix)
-		out.match = func(s string) bool { return strings.HasSuffix(fold(s), want) }
-		out.text = fmt.Sprintf("suffix %q", p.Suffix)
+		out.pattern, out.text = authz.Suffix(p.Suffix), fmt.Sprintf("suffix %q", p.Suffix)
 	case *matcherv3.StringMatcher_Contains:
-		want := fold(p.Contains)
-		out.match = func(s string) bool { return strings.Contains(fold(s), want) }
-		out.text = fmt.Sprintf("contains %q", p.Contains)
+		out.pattern, out.text = authz.Contains(p.Contains), fmt.Sprintf("contains %q", p.Contains)
 	case *matcherv3.StringMatcher_SafeRegex:
-		pattern := p.SafeRegex.GetRegex()
-		if len(pattern) > maxRegexSize {
-			return out, fieldErrorf(path+".safe_regex", "has %d bytes, more than %d", len(pattern), maxRegexSize)
+		expr := p.SafeRegex.GetRegex()
+		if len(expr) > maxRegexSize {
+			return out, fieldErrorf(path+".safe_regex", "has %d bytes, more than %d", len(expr), maxRegexSize)
 		}
-		// Envoy demands a match of the whole name.
-		re, err := regexp.Compile(pattern) // alone first: wrapped at once, "a)|(b" would become valid, and match parts of names
-		if err == nil {
-			re, err = regexp.Compile(`\A(?:` + pattern + `)\z`)
-		}
+		re, err := authz.Regex(expr)
 		if err != nil {
 			return out, fieldErrorf(path+".safe_regex", "does not compile: %v", err)
 		}
-		out.match = re.MatchString
-		out.text = fmt.Sprintf("regex %q", pattern)
+		out.pattern, out.text = re, fmt.Sprintf("regex %q", expr)
 	default:
 		return out, fieldErrorf(path, "has no pattern that is supported (exact, prefix, suffix, contains, safe_regex)")
+	}
+	if m.GetIgnoreCase() {
+		out.pattern = out.pattern.IgnoreCase()
 	}
 	return out, nil
 }
@@ -137,17 +116,7 @@ func dnsNameMatch(want, have string) bool {
 // auto_sni_san_validation and auto_san_validation.
 func hostMatches(c *x509.Certificate, host string) bool {
 	if ip := net.ParseIP(host); ip != nil {
-		for _, have := range c.IPAddresses {
-			if have.Equal(ip) {
-				return true
-			}
-		}
-		return false
+		return slices.ContainsFunc(c.IPAddresses, ip.Equal)
 	}
-	for _, n := range c.DNSNames {
-		if dnsNameMatch(host, n) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(c.DNSNames, func(name string) bool { return dnsNameMatch(host, name) })
 }

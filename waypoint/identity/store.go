@@ -2,7 +2,6 @@ package identity
 
 import (
 	"bytes"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -340,10 +339,7 @@ func poolsOf(roots map[string][]byte) (domains, error) {
 		if err != nil {
 			return nil, fmt.Errorf("trust domain %q: %w", name, err)
 		}
-		out[name] = x509.NewCertPool()
-		for _, c := range certs {
-			out[name].AddCert(c)
-		}
+		out[name] = poolOf(certs)
 	}
 	return out, nil
 }

@@ -2,11 +2,13 @@ package identity
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/base64"
 	"encoding/hex"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,11 +30,7 @@ type VerifyError struct {
 }
 
 func (e *VerifyError) Error() string {
-	who := e.Peer
-	if who == "" {
-		who = "peer"
-	}
-	return fmt.Sprintf("certificate of %s refused (%s): %v", who, e.Stage, e.Err)
+	return fmt.Sprintf("certificate of %s refused (%s): %v", cmp.Or(e.Peer, "peer"), e.Stage, e.Err)
 }
 
 func (e *VerifyError) Unwrap() error { return e.Err }
@@ -44,8 +42,8 @@ type verifier struct {
 	domains     domains      // nil: anchors are for all
 	leftOut     []string     // certificates of trusted_ca that cannot be read
 	sans        []sanMatcher // any one must match; empty: all names accepted
-	hashes      map[[sha256.Size]byte]bool
-	spkis       map[[sha256.Size]byte]bool
+	hashes      [][sha256.Size]byte
+	spkis       [][sha256.Size]byte
 	crls        []*x509.RevocationList
 	crlLeafOnly bool
 	maxDepth    int // intermediates allowed; -1: no bound
@@ -95,10 +93,7 @@ func (v *verifier) setAnchors(root, path string, ctx *tlsv3.CertificateValidatio
 		if err != nil {
 			return fieldErrorf(path+".trusted_ca", "%v", err)
 		}
-		v.anchors, v.anchorCerts, v.leftOut = x509.NewCertPool(), certs, leftOut
-		for _, c := range certs {
-			v.anchors.AddCert(c)
-		}
+		v.anchors, v.anchorCerts, v.leftOut = poolOf(certs), certs, leftOut
 	case ctx.GetSystemRootCerts() != nil:
 		if v.anchors, err = x509.SystemCertPool(); err != nil {
 			return fieldErrorf(path+".system_root_certs", "%v", err)
@@ -136,20 +131,14 @@ func (v *verifier) setPins(path string, ctx *tlsv3.CertificateValidationContext)
 		if err != nil || len(raw) != sha256.Size {
 			return fieldErrorf(fmt.Sprintf("%s.verify_certificate_hash[%d]", path, i), "%q is not a hexadecimal SHA-256", h)
 		}
-		if v.hashes == nil {
-			v.hashes = map[[sha256.Size]byte]bool{}
-		}
-		v.hashes[[sha256.Size]byte(raw)] = true
+		v.hashes = append(v.hashes, [sha256.Size]byte(raw))
 	}
 	for i, h := range ctx.GetVerifyCertificateSpki() {
 		raw, err := base64.StdEncoding.DecodeString(h)
 		if err != nil || len(raw) != sha256.Size {
 			return fieldErrorf(fmt.Sprintf("%s.verify_certificate_spki[%d]", path, i), "%q is not a base64 SHA-256", h)
 		}
-		if v.spkis == nil {
-			v.spkis = map[[sha256.Size]byte]bool{}
-		}
-		v.spkis[[sha256.Size]byte(raw)] = true
+		v.spkis = append(v.spkis, [sha256.Size]byte(raw))
 	}
 	return nil
 }
@@ -175,21 +164,16 @@ func (v *verifier) check(chain []*x509.Certificate, usage x509.ExtKeyUsage, now 
 		}
 	}
 	if len(v.hashes)+len(v.spkis) > 0 &&
-		!v.hashes[sha256.Sum256(leaf.Raw)] && !v.spkis[sha256.Sum256(leaf.RawSubjectPublicKeyInfo)] {
+		!slices.Contains(v.hashes, sha256.Sum256(leaf.Raw)) && !slices.Contains(v.spkis, sha256.Sum256(leaf.RawSubjectPublicKeyInfo)) {
 		return fail("pinned certificate", fmt.Errorf("neither its hash nor its key is listed"))
 	}
-	switch {
-	case len(hosts) > 0:
-		if !anyHost(leaf, hosts) {
-			return fail(NamesStage, fmt.Errorf("none of %s matches %q", names(leaf), hosts))
-		}
-	case len(v.sans) > 0:
-		if !v.anySAN(leaf) {
-			return fail(NamesStage, fmt.Errorf("none of %s matches %s", names(leaf), v.wanted()))
-		}
+	if len(hosts) == 0 && len(v.sans) > 0 && !slices.ContainsFunc(v.sans, func(m sanMatcher) bool { return m.matches(leaf) }) {
+		return fail(NamesStage, fmt.Errorf("none of %s matches %s", names(leaf), v.wanted()))
 	}
-	if len(extraHosts) > 0 && !anyHost(leaf, extraHosts) {
-		return fail(NamesStage, fmt.Errorf("none of %s matches %q", names(leaf), extraHosts))
+	for _, wanted := range [][]string{hosts, extraHosts} {
+		if len(wanted) > 0 && !slices.ContainsFunc(wanted, func(host string) bool { return hostMatches(leaf, host) }) {
+			return fail(NamesStage, fmt.Errorf("none of %s matches %q", names(leaf), wanted))
+		}
 	}
 	return nil
 }
@@ -210,10 +194,6 @@ func (v *verifier) checkChain(chain []*x509.Certificate, usage x509.ExtKeyUsage,
 
 // findPath returns a path from the leaf to an anchor that meets every demand.
 func (v *verifier) findPath(chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) ([]*x509.Certificate, error) {
-	intermediates := x509.NewCertPool()
-	for _, c := range chain[1:] {
-		intermediates.AddCert(c)
-	}
 	roots := v.anchors
 	if v.domains != nil {
 		if roots = v.domains.of(chain[0]); roots == nil {
@@ -221,7 +201,7 @@ func (v *verifier) findPath(chain []*x509.Certificate, usage x509.ExtKeyUsage, n
 		}
 	}
 	found, err := chain[0].Verify(x509.VerifyOptions{
-		Roots: roots, Intermediates: intermediates, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage},
+		Roots: roots, Intermediates: poolOf(chain[1:]), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage},
 	})
 	if err != nil {
 		return nil, err
@@ -290,15 +270,6 @@ func (v *verifier) checkRevoked(c, issuer *x509.Certificate, now time.Time) erro
 	return err
 }
 
-func (v *verifier) anySAN(c *x509.Certificate) bool {
-	for _, m := range v.sans {
-		if m.matches(c) {
-			return true
-		}
-	}
-	return false
-}
-
 func (v *verifier) wanted() string {
 	out := make([]string, len(v.sans))
 	for i, m := range v.sans {
@@ -307,22 +278,10 @@ func (v *verifier) wanted() string {
 	return "[" + strings.Join(out, ", ") + "]"
 }
 
-func anyHost(c *x509.Certificate, hosts []string) bool {
-	for _, h := range hosts {
-		if hostMatches(c, h) {
-			return true
-		}
-	}
-	return false
-}
-
 // names prints the subject alternative names of a certificate for an error message, the first few only:
 // they are the peer's choice.
 func names(c *x509.Certificate) string {
-	all := append(uriSANs(c), c.DNSNames...)
-	for _, ip := range c.IPAddresses {
-		all = append(all, ip.String())
-	}
+	all := slices.Concat(uriSANs(c), c.DNSNames, namesOfKind(c, tlsv3.SubjectAltNameMatcher_IP_ADDRESS))
 	const most = 5
 	if len(all) > most {
 		all = append(all[:most:most], "…")
