@@ -65,7 +65,9 @@ func (d *dumpWriter) message(m protoreflect.Message, prefix string) {
 			d.large(a, mt, prefix)
 			return
 		}
-	} else if proto.Size(m.Interface()) > inOnePiece {
+	}
+	// The JSON of an Any, a Struct and their like is not made of their fields.
+	if m.Descriptor().ParentFile().Package() != "google.protobuf" && proto.Size(m.Interface()) > inOnePiece {
 		d.text("{")
 		d.fields(m, prefix, 0)
 		d.text("\n" + prefix + "}")

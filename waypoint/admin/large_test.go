@@ -10,6 +10,7 @@ import (
 	adminv3 "github.com/envoyproxy/go-control-plane/envoy/admin/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
@@ -99,3 +100,19 @@ func BenchmarkLargeListener(b *testing.B) {
 type nowhere struct{}
 
 func (*nowhere) Write(b []byte) (int, error) { return len(b), nil }
+
+// An extension of more than a megabyte, such as the routes of a very large service, does not end the dump.
+func TestLargeExtension(t *testing.T) {
+	name := strings.Repeat("s", inOnePiece+1)
+	l := &listenerv3.Listener{Name: "main_internal", FilterChains: []*listenerv3.FilterChain{{Filters: []*listenerv3.Filter{{
+		ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: anyOf(t, &hcmv3.HttpConnectionManager{StatPrefix: name})},
+	}}}}}
+	var got bytes.Buffer
+	section := &adminv3.ListenersConfigDump{StaticListeners: []*adminv3.ListenersConfigDump_StaticListener{{Listener: anyOf(t, l)}}}
+	if err := writeDump(&got, []proto.Message{section}); err != nil {
+		t.Fatal(err)
+	}
+	if !json.Valid(got.Bytes()) || !strings.Contains(got.String(), `"stat_prefix": "`+name+`"`) {
+		t.Errorf("%.600s", got.String())
+	}
+}
