@@ -11,22 +11,21 @@ func (s *Server) drainListeners(w http.ResponseWriter, r *http.Request) {
 	s.src.StartDrain(r.URL.Query().Has("skip_exit"))
 }
 
-func (s *Server) quitPage(w http.ResponseWriter, _ *http.Request) {
-	ok(w)
-	s.log.Info("handling /quitquitquit on the admin port")
-	s.src.Quit()
+// quit ends the process, with a line in the log that says on which port it was asked to.
+func (s *Server) quit(line string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		ok(w)
+		s.log.Info(line)
+		s.src.Quit()
+	}
 }
 
-// healthcheckFail and healthcheckOK change the state that /ready and /server_info show. Like in Istio's agent, the pod's readiness
-// (15021) does not follow.
-func (s *Server) healthcheckFail(w http.ResponseWriter, _ *http.Request) {
-	s.unhealthy.Store(true)
-	ok(w)
-}
-
-func (s *Server) healthcheckOK(w http.ResponseWriter, _ *http.Request) {
-	s.unhealthy.Store(false)
-	ok(w)
+// healthcheck changes the state that /ready and /server_info show. Like in Istio's agent, the pod's readiness (15021) does not follow.
+func (s *Server) healthcheck(passes bool) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		s.unhealthy.Store(!passes)
+		ok(w)
+	}
 }
 
 // reopenLogs is what logrotate's postrotate script asks for. Standard output needs none of it.
@@ -37,9 +36,4 @@ func (s *Server) reopenLogs(w http.ResponseWriter, _ *http.Request) {
 		return
 	}
 	ok(w)
-}
-
-// resetCounters says no rather than nothing: the counters are Prometheus's, which takes a fall for a restart of the process.
-func (s *Server) resetCounters(w http.ResponseWriter, _ *http.Request) {
-	http.Error(w, "counters are not reset here: subtract two readings, or restart the pod", http.StatusNotImplemented)
 }

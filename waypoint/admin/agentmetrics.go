@@ -16,7 +16,7 @@ func (s *Server) agentMetrics() []figures.Figure {
 	}
 	return []figures.Figure{
 		{Name: "startup_duration_seconds", Help: "The time from the process starting to being marked ready.", Type: prometheus.GaugeValue, Values: func(show figures.Show) {
-			if took, ok := s.startup(); ok {
+			if took := s.startup.Load(); took != nil {
 				show(took.Seconds())
 			}
 		}},

@@ -21,7 +21,7 @@ func (s *Server) certsPage(w http.ResponseWriter, _ *http.Request) {
 			CaCert: certificateDetails(sec.Name, sec.Anchors), CertChain: certificateDetails(sec.Name, sec.Chain),
 		})
 	}
-	s.writeJSON(w, out)
+	writeJSON(w, out)
 }
 
 func certificateDetails(name string, certs []*x509.Certificate) []*adminv3.CertificateDetails {

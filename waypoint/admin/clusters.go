@@ -21,7 +21,7 @@ import (
 func (s *Server) clustersPage(w http.ResponseWriter, r *http.Request) {
 	all := s.src.Clusters().All()
 	if r.URL.Query().Get("format") == "json" {
-		s.writeJSON(w, clusterStatuses(all))
+		writeJSON(w, clusterStatuses(all))
 		return
 	}
 	w.Header().Set("Content-Type", plainText)
@@ -32,23 +32,17 @@ func (s *Server) clustersPage(w http.ResponseWriter, r *http.Request) {
 	_ = b.Flush() // fails only if the client has gone
 }
 
-// hostStat is a figure of an endpoint, in the alphabetical order in which Envoy prints them.
-type hostStat struct {
-	name  string
-	gauge bool
-	value uint64
-}
-
-func hostStats(h *cluster.Host) []hostStat {
-	return []hostStat{
-		{"cx_active", true, positive(h.Stats.ConnectActive.Load())},
-		{"cx_connect_fail", false, h.Stats.ConnectFail.Load()},
-		{"cx_total", false, h.Stats.ConnectTotal.Load()},
-		{"rq_active", true, positive(h.Active())},
-		{"rq_error", false, h.Stats.RequestsError.Load()},
-		{"rq_success", false, h.Stats.RequestsSuccess.Load()},
-		{"rq_timeout", false, h.Stats.RequestsTimeout.Load()},
-		{"rq_total", false, h.Stats.RequestsTotal.Load()},
+// hostStats are the figures of an endpoint, in the alphabetical order in which Envoy prints them.
+func hostStats(h *cluster.Host) []*adminv3.SimpleMetric {
+	return []*adminv3.SimpleMetric{
+		{Name: "cx_active", Value: positive(h.Stats.ConnectActive.Load()), Type: adminv3.SimpleMetric_GAUGE},
+		{Name: "cx_connect_fail", Value: h.Stats.ConnectFail.Load()},
+		{Name: "cx_total", Value: h.Stats.ConnectTotal.Load()},
+		{Name: "rq_active", Value: positive(h.Active()), Type: adminv3.SimpleMetric_GAUGE},
+		{Name: "rq_error", Value: h.Stats.RequestsError.Load()},
+		{Name: "rq_success", Value: h.Stats.RequestsSuccess.Load()},
+		{Name: "rq_timeout", Value: h.Stats.RequestsTimeout.Load()},
+		{Name: "rq_total", Value: h.Stats.RequestsTotal.Load()},
 	}
 }
 
@@ -71,7 +65,7 @@ func writeCluster(w *bufio.Writer, c *cluster.Cluster) {
 		e := h.Endpoint()
 		line := func(what string, value any) { line(e.Display+"::"+what, value) }
 		for _, st := range hostStats(h) {
-			line(st.name, st.value)
+			line(st.GetName(), st.GetValue())
 		}
 		line("hostname", e.Hostname)
 		line("health_flags", healthFlags(h))
@@ -91,6 +85,16 @@ func writeCluster(w *bufio.Writer, c *cluster.Cluster) {
 
 const healthy = "healthy"
 
+// edsHealth has Envoy's words for what istiod says of an endpoint that is not healthy.
+var edsHealth = map[program.Health]struct {
+	flag   string
+	status corev3.HealthStatus
+}{
+	program.Unhealthy: {"/failed_eds_health", corev3.HealthStatus_UNHEALTHY},
+	program.Draining:  {"/eds_status_draining", corev3.HealthStatus_DRAINING},
+	program.Degraded:  {"/degraded_eds_health", corev3.HealthStatus_DEGRADED},
+}
+
 // healthFlags says in Envoy's words why an endpoint is not used. A silent one is like one whose health checks get no answer in time.
 func healthFlags(h *cluster.Host) string {
 	flags := ""
@@ -100,14 +104,7 @@ func healthFlags(h *cluster.Host) string {
 	if h.Ejected() {
 		flags += "/failed_outlier_check"
 	}
-	switch h.Endpoint().Health {
-	case program.Unhealthy:
-		flags += "/failed_eds_health"
-	case program.Draining:
-		flags += "/eds_status_draining"
-	case program.Degraded:
-		flags += "/degraded_eds_health"
-	}
+	flags += edsHealth[h.Endpoint().Health].flag
 	if h.Silence() != cluster.Answering {
 		flags += "/active_hc_timeout"
 	}
@@ -136,32 +133,12 @@ func clusterStatuses(all map[string]*cluster.Cluster) *adminv3.Clusters {
 
 func hostStatus(h *cluster.Host) *adminv3.HostStatus {
 	e := h.Endpoint()
-	out := &adminv3.HostStatus{
+	return &adminv3.HostStatus{
 		Address: parseAddress(e.Display), HealthStatus: &adminv3.HostHealthStatus{
-			EdsHealthStatus: edsHealth(e.Health), FailedOutlierCheck: h.Ejected(),
+			EdsHealthStatus: cmp.Or(edsHealth[e.Health].status, corev3.HealthStatus_HEALTHY), FailedOutlierCheck: h.Ejected(),
 			FailedActiveHealthCheck: h.Silence() != cluster.Answering, ActiveHcTimeout: h.Silence() != cluster.Answering,
 		},
-		Weight: e.Weight, Hostname: e.Hostname, Priority: e.Priority,
+		Weight: e.Weight, Hostname: e.Hostname, Priority: e.Priority, Stats: hostStats(h),
 		Locality: &corev3.Locality{Region: e.Locality.Region, Zone: e.Locality.Zone, SubZone: e.Locality.SubZone},
 	}
-	for _, st := range hostStats(h) {
-		m := &adminv3.SimpleMetric{Name: st.name, Value: st.value}
-		if st.gauge {
-			m.Type = adminv3.SimpleMetric_GAUGE
-		}
-		out.Stats = append(out.Stats, m)
-	}
-	return out
-}
-
-func edsHealth(h program.Health) corev3.HealthStatus {
-	switch h {
-	case program.Unhealthy:
-		return corev3.HealthStatus_UNHEALTHY
-	case program.Draining:
-		return corev3.HealthStatus_DRAINING
-	case program.Degraded:
-		return corev3.HealthStatus_DEGRADED
-	}
-	return corev3.HealthStatus_HEALTHY
 }

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"bufio"
+	"cmp"
 	"net/http"
 	"regexp"
 	"slices"
@@ -18,14 +19,14 @@ import (
 //	name_regex=re   only resources whose name matches as a whole
 func (s *Server) configDumpPage(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
-	names, err := nameFilter(q.Get("name_regex"))
+	names, err := regexp.Compile(`^(?:` + cmp.Or(q.Get("name_regex"), "(?s).*") + `)$`)
 	if err != nil {
 		http.Error(w, "Error while parsing name_regex: "+err.Error(), http.StatusBadRequest)
 		return
 	}
 	var configs []proto.Message
 	var fail *dumpError
-	switch sections := s.sections(names, q.Has("include_eds")); {
+	switch sections := s.sections(names.MatchString, q.Has("include_eds")); {
 	case q.Get("resource") != "":
 		configs, fail = elements(sections, q.Get("resource"), q.Get("mask"))
 	case q.Get("mask") != "":
@@ -45,18 +46,6 @@ func (s *Server) configDumpPage(w http.ResponseWriter, r *http.Request) {
 		s.log.Error("config_dump is incomplete", "error", err)
 	}
 	_ = b.Flush() // fails only if the client has gone
-}
-
-// nameFilter compiles name_regex, which has to match the whole name; nil keeps all.
-func nameFilter(re string) (func(name string) bool, error) {
-	if re == "" {
-		return func(string) bool { return true }, nil
-	}
-	compiled, err := regexp.Compile(`^(?:` + re + `)$`)
-	if err != nil {
-		return nil, err
-	}
-	return compiled.MatchString, nil
 }
 
 // dumpError is an answer other than 200.

@@ -2,11 +2,11 @@ package admin
 
 import (
 	"regexp"
+	"slices"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
-	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 )
 
 // inclusion is the statistics that the annotations sidecar.istio.io/statsInclusion… or ProxyConfig.proxyStatsMatcher ask for. Istio keeps
@@ -27,21 +27,13 @@ func newInclusion(asked bootstrap.Inclusion) (list inclusion) {
 	}
 	for _, p := range asked.Regexps {
 		re, err := regexp.Compile(`^(?:` + p + `)$`) // of the whole name, as Envoy
-		if err != nil {
-			re = nil
-		}
-		list = append(list, pattern{"statsInclusionRegexps", p, func(name string) bool { return re != nil && re.MatchString(name) }})
+		list = append(list, pattern{"statsInclusionRegexps", p, func(name string) bool { return err == nil && re.MatchString(name) }})
 	}
 	return list
 }
 
 func (list inclusion) include(name string) bool {
-	for i := range list {
-		if list[i].matches(name) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(list, func(p pattern) bool { return p.matches(name) })
 }
 
 // without reports the patterns that no statistic here has a name for: those of stats, and those of candidates, which would be shown if
@@ -92,26 +84,6 @@ func envoyName(template string, values []string) string {
 	return "listener." + strings.ReplaceAll(values[0], ":", "_") + rest
 }
 
-// breaker is one limit of a cluster, with the names of what Envoy says of it.
-type breaker struct {
-	open, remaining string
-	active          int64
-	limit           uint32
-}
-
-func breakers(c *cluster.Cluster) []breaker {
-	st, l := &c.Stats, c.Config().Limits
-	list := []breaker{
-		{"cx_open", "remaining_cx", st.ConnectionsActive.Load(), l.MaxConnections},
-		{"rq_pending_open", "remaining_pending", st.PendingActive.Load(), l.MaxPending},
-		{"rq_open", "remaining_rq", st.RequestsActive.Load(), l.MaxRequests},
-	}
-	if l.RetryBudget == nil { // else the limit depends on the requests in flight
-		list = append(list, breaker{"rq_retry_open", "remaining_retries", st.RetriesActive.Load(), l.MaxRetries})
-	}
-	return list
-}
-
 // clusterStats are the statistics of clusters and of the HBONE port that we have, by Envoy's names.
 func (s *Server) clusterStats(add func(value uint64, rises bool, template string, values ...string)) {
 	for name, c := range s.src.Clusters().All() {
@@ -140,10 +112,17 @@ func (s *Server) clusterStats(add func(value uint64, rises bool, template string
 		}
 		gauge("membership_total", int64(len(hosts)))
 		gauge("outlier_detection.ejections_active", ejected)
-		for _, b := range breakers(c) {
-			left := int64(b.limit) - max(b.active, 0)
-			gauge("circuit_breakers.default."+b.open, int64(truth(left <= 0)))
-			gauge("circuit_breakers.default."+b.remaining, left)
+		breaker := func(open, remaining string, active int64, limit uint32) {
+			left := int64(limit) - max(active, 0)
+			gauge("circuit_breakers.default."+open, int64(truth(left <= 0)))
+			gauge("circuit_breakers.default."+remaining, left)
+		}
+		l := c.Config().Limits
+		breaker("cx_open", "remaining_cx", st.ConnectionsActive.Load(), l.MaxConnections)
+		breaker("rq_pending_open", "remaining_pending", st.PendingActive.Load(), l.MaxPending)
+		breaker("rq_open", "remaining_rq", st.RequestsActive.Load(), l.MaxRequests)
+		if l.RetryBudget == nil { // else the limit depends on the requests in flight
+			breaker("rq_retry_open", "remaining_retries", st.RetriesActive.Load(), l.MaxRetries)
 		}
 	}
 	for _, l := range s.src.Program().Listeners {

@@ -15,6 +15,9 @@ import (
 //go:embed page
 var assets embed.FS
 
+//go:embed page/index.html
+var indexHTML string
+
 // parts are the files that index.html asks for.
 var parts = []string{"page.css", "page.js", "elements.js", "figures.js", "requests.js", "services.js"}
 
@@ -22,8 +25,7 @@ var parts = []string{"page.css", "page.js", "elements.js", "figures.js", "reques
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
 func (s *Server) helpPage(w http.ResponseWriter, _ *http.Request) {
-	w.Header().Set("Content-Type", plainText)
-	_, _ = w.Write([]byte("admin commands are:\n" + s.help()))
+	say(w, http.StatusOK, plainText, "admin commands are:\n"+s.help())
 }
 
 // help lists the pages, one per line.
@@ -42,11 +44,6 @@ func (s *Server) help() string {
 
 // indexPage is what `istioctl dashboard proxy` opens.
 func (s *Server) indexPage(w http.ResponseWriter, _ *http.Request) {
-	page, err := assets.ReadFile("page/index.html")
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusInternalServerError)
-		return
-	}
 	var pages strings.Builder
 	for _, p := range s.pages() {
 		path := html.EscapeString(p.path)
@@ -56,23 +53,17 @@ func (s *Server) indexPage(w http.ResponseWriter, _ *http.Request) {
 		}
 		pages.WriteString(`<tr><td class="text">` + way + `</td><td class="text">` + html.EscapeString(p.help) + "</td></tr>\n")
 	}
-	w.Header().Set("Content-Type", htmlText)
 	w.Header().Set("Content-Security-Policy", policy)
-	_, _ = strings.NewReplacer("{name}", html.EscapeString(podName(s.src.Node().GetId())), "{state}", html.EscapeString(s.state().String()), "{pages}", pages.String()).
-		WriteString(w, string(page)) // fails only if the client has gone
+	filled := strings.NewReplacer("{name}", html.EscapeString(podName(s.src.Node().GetId())), "{state}", html.EscapeString(s.state().String()), "{pages}", pages.String())
+	say(w, http.StatusOK, htmlText, filled.Replace(indexHTML))
 }
 
 // asset answers with a file of the page.
 func asset(name string) http.Handler {
 	kind := map[string]string{".js": "text/javascript; charset=UTF-8", ".css": "text/css; charset=UTF-8"}[path.Ext(name)]
-	return http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		data, err := assets.ReadFile("page/" + name)
-		if err != nil {
-			http.Error(w, err.Error(), http.StatusInternalServerError)
-			return
-		}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", kind)
-		_, _ = w.Write(data) // fails only if the client has gone
+		http.ServeFileFS(w, r, assets, "page/"+name)
 	})
 }
 

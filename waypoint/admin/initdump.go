@@ -33,5 +33,5 @@ func (s *Server) initDumpPage(w http.ResponseWriter, _ *http.Request) {
 	}
 	add("cluster manager", clusters)
 	add("secrets", secrets)
-	s.writeJSON(w, out)
+	writeJSON(w, out)
 }

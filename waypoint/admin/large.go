@@ -1,12 +1,7 @@
 package admin
 
 import (
-	"strings"
-
 	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
-	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
@@ -56,62 +51,4 @@ func redactLarge(a *anypb.Any, sensitive bool) *anypb.Any {
 		return a
 	}
 	return &anypb.Any{TypeUrl: a.GetTypeUrl(), Value: append(clean, a.GetValue()[from:]...)}
-}
-
-// message writes a JSON object at a depth.
-func (d *dumpWriter) message(m protoreflect.Message, prefix string) {
-	if a, ok := m.Interface().(*anypb.Any); ok && len(a.GetValue()) > inOnePiece && strings.HasPrefix(string(a.MessageName()), "envoy.config.") {
-		if mt, err := protoregistry.GlobalTypes.FindMessageByURL(a.GetTypeUrl()); err == nil {
-			d.large(a, mt, prefix)
-			return
-		}
-	}
-	// The JSON of an Any, a Struct and their like is not made of their fields.
-	if m.Descriptor().ParentFile().Package() != "google.protobuf" && proto.Size(m.Interface()) > inOnePiece {
-		d.text("{")
-		d.fields(m, prefix, 0)
-		d.text("\n" + prefix + "}")
-		return
-	}
-	b, err := toJSON(m.Interface())
-	if err != nil && d.err == nil {
-		d.err = err
-	}
-	d.value(b, prefix)
-}
-
-// large writes an Any with only one element of its message decoded at a time.
-func (d *dumpWriter) large(a *anypb.Any, mt protoreflect.MessageType, prefix string) {
-	lists := map[protowire.Number][][]byte{}
-	rest := mt.New()
-	all := mt.Descriptor().Fields()
-	valid := eachField(a.GetValue(), func(num protowire.Number, whole, value []byte) {
-		if fd := all.ByNumber(num); fd != nil && fd.IsList() && fd.Message() != nil {
-			lists[num] = append(lists[num], value)
-		} else if err := (proto.UnmarshalOptions{AllowPartial: true, Merge: true}).Unmarshal(whole, rest.Interface()); err != nil && d.err == nil {
-			d.err = err
-		}
-	})
-	if !valid {
-		return // it would not be in force
-	}
-	d.text("{\n" + prefix + indent + `"@type": "` + a.GetTypeUrl() + `"`)
-	for i := range all.Len() {
-		fd := all.Get(i)
-		switch elements := lists[fd.Number()]; {
-		case len(elements) > 0:
-			d.name(fd, prefix, 1)
-			d.list(len(elements), prefix+indent, func(i int) protoreflect.Message {
-				e := rest.NewField(fd).List().NewElement().Message()
-				if err := (proto.UnmarshalOptions{AllowPartial: true}).Unmarshal(elements[i], e.Interface()); err != nil && d.err == nil {
-					d.err = err
-				}
-				return e
-			})
-		case rest.Has(fd):
-			d.name(fd, prefix, 1)
-			d.field(rest, fd, prefix+indent)
-		}
-	}
-	d.text("\n" + prefix + "}")
 }

@@ -3,6 +3,7 @@ package admin
 import (
 	"fmt"
 	"net/http"
+	"strings"
 
 	adminv3 "github.com/envoyproxy/go-control-plane/envoy/admin/v3"
 )
@@ -10,43 +11,35 @@ import (
 // listenersPage answers /listeners: name::address lines, or envoy.admin.v3.Listeners with ?format=json. Besides the listeners that
 // came by xDS it has the health and metrics ports, which are static listeners in Envoy.
 func (s *Server) listenersPage(w http.ResponseWriter, r *http.Request) {
-	type bound struct {
-		name      string
-		addresses []string
-	}
-	var all []bound
-	for _, i := range []int{healthPort, prometheusPort} {
-		if a := s.addr(i); a != nil {
-			all = append(all, bound{portNames[i], []string{a.String()}})
-		}
-	}
-	for _, l := range s.src.Program().Listeners {
-		b := bound{name: l.Name}
-		for _, a := range l.Addresses {
-			b.addresses = append(b.addresses, a.String())
-		}
-		all = append(all, b)
-	}
-	if r.URL.Query().Get("format") != "json" {
-		w.Header().Set("Content-Type", plainText)
-		for _, l := range all {
-			for _, a := range l.addresses {
-				_, _ = fmt.Fprintf(w, "%s::%s\n", l.name, a)
-			}
-		}
-		return
-	}
+	var lines strings.Builder
 	out := &adminv3.Listeners{}
-	for _, l := range all {
-		status := &adminv3.ListenerStatus{Name: l.name}
-		for i, a := range l.addresses {
+	add := func(name string, addresses ...fmt.Stringer) {
+		status := &adminv3.ListenerStatus{Name: name}
+		for i, a := range addresses {
+			fmt.Fprintf(&lines, "%s::%s\n", name, a)
 			if i == 0 {
-				status.LocalAddress = parseAddress(a)
+				status.LocalAddress = parseAddress(a.String())
 			} else {
-				status.AdditionalLocalAddresses = append(status.AdditionalLocalAddresses, parseAddress(a))
+				status.AdditionalLocalAddresses = append(status.AdditionalLocalAddresses, parseAddress(a.String()))
 			}
 		}
 		out.ListenerStatuses = append(out.ListenerStatuses, status)
 	}
-	s.writeJSON(w, out)
+	for _, p := range []*port{&s.health, &s.prometheus} {
+		if p.listener != nil {
+			add(p.name, p.addr())
+		}
+	}
+	for _, l := range s.src.Program().Listeners {
+		var addresses []fmt.Stringer
+		for _, a := range l.Addresses {
+			addresses = append(addresses, a)
+		}
+		add(l.Name, addresses...)
+	}
+	if r.URL.Query().Get("format") == "json" {
+		writeJSON(w, out)
+		return
+	}
+	say(w, http.StatusOK, plainText, lines.String())
 }

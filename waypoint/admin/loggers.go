@@ -3,6 +3,7 @@ package admin
 import (
 	"fmt"
 	"log/slog"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -61,26 +62,22 @@ type setting struct{ logger, level string }
 func (l *loggers) set(changes []setting) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	levels := make([]logLevel, len(changes))
-	for i, c := range changes {
+	levels := maps.Clone(l.levels)
+	for _, c := range changes {
 		level, err := levelByName(c.level)
 		if err != nil {
 			return err
 		}
-		if _, known := l.levels[c.logger]; !known && c.logger != "" {
+		if _, known := levels[c.logger]; !known && c.logger != "" {
 			return fmt.Errorf("unknown logger %q", c.logger)
 		}
-		levels[i] = level
-	}
-	for i, c := range changes {
-		if c.logger != "" {
-			l.levels[c.logger] = levels[i]
-			continue
-		}
-		for name := range l.levels {
-			l.levels[name] = levels[i]
+		for name := range levels {
+			if c.logger == "" || c.logger == name {
+				levels[name] = level
+			}
 		}
 	}
+	l.levels = levels
 	if len(changes) > 0 {
 		finest := logLevels[len(logLevels)-1].slog
 		for _, level := range l.levels {

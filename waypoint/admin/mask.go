@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/fieldmaskpb"
 )
 
 // mask is a google.protobuf.FieldMask as a tree: field name to the mask of what is inside; an empty one means all of it.
@@ -13,30 +14,24 @@ type mask map[protoreflect.Name]mask
 
 // parseMask reads "a.b,c".
 func parseMask(text string) mask {
-	root := mask{}
+	all := &fieldmaskpb.FieldMask{}
 	for path := range strings.SplitSeq(text, ",") {
 		if path = strings.TrimSpace(path); path != "" {
-			root.add(strings.Split(path, "."))
+			all.Paths = append(all.Paths, path)
+		}
+	}
+	all.Normalize() // a field that is named as a whole has no longer paths any more
+	root := mask{}
+	for _, path := range all.GetPaths() {
+		m := root
+		for name := range strings.SplitSeq(path, ".") {
+			if m[protoreflect.Name(name)] == nil {
+				m[protoreflect.Name(name)] = mask{}
+			}
+			m = m[protoreflect.Name(name)]
 		}
 	}
 	return root
-}
-
-func (m mask) add(path []string) {
-	name := protoreflect.Name(path[0])
-	inner, known := m[name]
-	switch {
-	case len(path) == 1:
-		m[name] = mask{} // the whole field, whatever else is said of it
-	case known && len(inner) == 0:
-		// The whole field was named before.
-	default:
-		if !known {
-			inner = mask{}
-			m[name] = inner
-		}
-		inner.add(path[1:])
-	}
 }
 
 // fits tells whether every path exists in messages of this type. A path does not go on through a repeated field or a map.

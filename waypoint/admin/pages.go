@@ -1,7 +1,6 @@
 package admin
 
 import (
-	"fmt"
 	"net/http"
 	"strings"
 )
@@ -22,34 +21,40 @@ type page struct {
 
 // pages lists the admin port, sorted by path. /help and / are made from it.
 func (s *Server) pages() []page {
+	// Envoy's profilers write a file, which a read-only root has no place for.
+	noProfiler := fixed(http.StatusNotImplemented, plainText, "no file is written here: GET /debug/pprof/profile?seconds=30 or /debug/pprof/heap\n")
+	// No rather than nothing: the counters are Prometheus's, which takes a fall for a restart of the process.
+	noReset := fixed(http.StatusNotImplemented, plainText, "counters are not reset here: subtract two readings, or restart the pod\n")
+	// There is no runtime layer that could override anything.
+	noRuntime := fixed(http.StatusOK, jsonText, "{\n \"layers\": [],\n \"entries\": {}\n}\n")
 	return []page{
 		{"/census", "configuration that is set and not honoured (or ?format=json)", false, s.censusPage},
 		{"/certs", "certificates in use", false, s.certsPage},
 		{"/clusters", "upstream clusters and their endpoints (or ?format=json)", false, s.clustersPage},
 		{"/config_dump", "configuration as received (?resource, ?mask, ?name_regex, ?include_eds)", false, s.configDumpPage},
 		{"/contention", "time spent waiting for locks", false, s.contentionPage},
-		{"/cpuprofiler", "not here: see /debug/pprof/profile", true, s.profilerElsewhere},
+		{"/cpuprofiler", "not here: see /debug/pprof/profile", true, noProfiler},
 		{"/debug/pprof/", "profiles of the Go runtime", false, profiles().ServeHTTP},
 		{"/drain_listeners", "drain (?graceful, ?skip_exit, ?inboundonly)", true, s.drainListeners},
-		{"/healthcheck/fail", "make /ready say DRAINING", true, s.healthcheckFail},
-		{"/healthcheck/ok", "undo /healthcheck/fail", true, s.healthcheckOK},
-		{"/heapprofiler", "not here: see /debug/pprof/heap", true, s.profilerElsewhere},
+		{"/healthcheck/fail", "make /ready say DRAINING", true, s.healthcheck(false)},
+		{"/healthcheck/ok", "undo /healthcheck/fail", true, s.healthcheck(true)},
+		{"/heapprofiler", "not here: see /debug/pprof/heap", true, noProfiler},
 		{"/help", "this list", false, s.helpPage},
-		{"/hot_restart_version", "there is no hot restart", false, s.hotRestartPage},
+		{"/hot_restart_version", "there is no hot restart", false, fixed(http.StatusOK, plainText, hotRestart+"\n")},
 		{"/init_dump", "what start-up still waits for", false, s.initDumpPage},
 		{"/listeners", "bound listeners (or ?format=json)", false, s.listenersPage},
 		{"/logging", "log levels; change with ?level=, ?<logger>=, ?paths=", true, s.loggingPage},
 		{"/memory", "memory in use", false, s.memoryPage},
-		{"/quitquitquit", "exit without draining", true, s.quitPage},
+		{"/quitquitquit", "exit without draining", true, s.quit("handling /quitquitquit on the admin port")},
 		{"/ready", "state; 200 when LIVE", false, s.readyPage},
 		{"/reopen_logs", "open the files of access logs anew, after a rotation", true, s.reopenLogs},
-		{"/reset_counters", "refused: Prometheus counters do not go back", true, s.resetCounters},
-		{"/runtime", "runtime values (there are none)", false, s.runtimePage},
+		{"/reset_counters", "refused: Prometheus counters do not go back", true, noReset},
+		{"/runtime", "runtime values (there are none)", false, noRuntime},
 		{"/series", "label sets of Istio's metrics, and the labels that make them many (or ?format=json)", false, s.seriesPage},
 		{"/server_info", "version, state, options and node", false, s.serverInfoPage},
 		{"/services", "services with their endpoints, policies and routes (?host= for one of them)", false, s.servicesPage},
 		{"/stats", "counters and gauges (?filter=, ?usedonly, ?format=text|json|prometheus)", false, s.statsPage},
-		{"/stats/prometheus", "all metrics in Prometheus's format (?filter=)", false, s.filtered(s.src.Registry().ProxyHandler()).ServeHTTP},
+		{"/stats/prometheus", "all metrics in Prometheus's format (?filter=)", false, filtered(s.src.Registry().ProxyHandler())},
 		{"/tap", "requests as they end, a line of JSON each (?service, ?path, ?status, ?client, ?cause)", false, s.tapPage},
 		{"/top", "requests by route, and decisions by policy, for waypoint top", false, s.topPage},
 	}
@@ -78,9 +83,7 @@ func (s *Server) adminHandler() http.Handler {
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		switch {
 		case h == nil:
-			w.Header().Set("Content-Type", plainText)
-			w.WriteHeader(http.StatusNotFound)
-			_, _ = fmt.Fprint(w, "invalid path. admin commands are:\n", s.help())
+			say(w, http.StatusNotFound, plainText, "invalid path. admin commands are:\n"+s.help())
 		case r.Method != http.MethodGet && r.Method != http.MethodHead && r.Method != http.MethodPost:
 			http.Error(w, "Method "+r.Method+" not allowed.", http.StatusMethodNotAllowed)
 		default:

@@ -6,6 +6,7 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
+	"slices"
 
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
@@ -27,9 +28,7 @@ func (s *Server) routeSection(names keep) proto.Message {
 	}
 	for _, e := range kept(s.src.XDS().Snapshot(xdsclient.TypeRoute), names) {
 		r := &adminv3.RoutesConfigDump_DynamicRouteConfig{ErrorState: errorState(e.Failure), LastUpdated: timestamp(e.LastUpdated)}
-		if e.Accepted != nil {
-			r.VersionInfo, r.RouteConfig = e.Accepted.Version, redact(e.Accepted.Any())
-		}
+		r.VersionInfo, r.RouteConfig = accepted(e)
 		d.DynamicRouteConfigs = append(d.DynamicRouteConfigs, r)
 	}
 	return d
@@ -38,14 +37,10 @@ func (s *Server) routeSection(names keep) proto.Message {
 // inlineRoutes finds the route configurations in a listener's HTTP connection managers, in the order of the chains.
 func inlineRoutes(l *listenerv3.Listener, names keep) []*anypb.Any {
 	var out []*anypb.Any
-	chains := l.GetFilterChains()
-	if d := l.GetDefaultFilterChain(); d != nil {
-		chains = append(chains[:len(chains):len(chains)], d)
-	}
-	for _, chain := range chains {
+	for _, chain := range append(slices.Clip(l.GetFilterChains()), l.GetDefaultFilterChain()) {
 		for _, f := range chain.GetFilters() {
 			m := &hcmv3.HttpConnectionManager{}
-			if !f.GetTypedConfig().MessageIs(m) || f.GetTypedConfig().UnmarshalTo(m) != nil || m.GetRouteConfig() == nil {
+			if f.GetTypedConfig().UnmarshalTo(m) != nil || m.GetRouteConfig() == nil {
 				continue
 			}
 			if !names(m.GetRouteConfig().GetName()) {

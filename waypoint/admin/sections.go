@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"slices"
 	"time"
 
 	adminv3 "github.com/envoyproxy/go-control-plane/envoy/admin/v3"
@@ -161,13 +162,7 @@ func (s *Server) secretSection(names keep) proto.Message {
 }
 
 func kept(snap xdsclient.TypeSnapshot, names keep) []xdsclient.Entry {
-	out := make([]xdsclient.Entry, 0, len(snap.Entries))
-	for _, e := range snap.Entries {
-		if names(e.Name) {
-			out = append(out, e)
-		}
-	}
-	return out
+	return slices.DeleteFunc(snap.Entries, func(e xdsclient.Entry) bool { return !names(e.Name) })
 }
 
 // accepted returns the version in force with its number; "", nil if there is none.

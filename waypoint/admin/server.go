@@ -1,13 +1,13 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -27,75 +27,56 @@ type Options struct {
 // Server serves the ports.
 type Server struct {
 	src     Sources
-	opts    Options
 	log     *slog.Logger
 	loggers *loggers
-	probe   probe
 	// inclusion is what is asked for of statistics that are not always kept.
 	inclusion inclusion
 	// unhealthy is set by POST /healthcheck/fail.
 	unhealthy atomic.Bool
+	// probed is what the log has said last of a readiness probe, and startup how long it took to be ready; nil: it has not been yet.
+	probed  atomic.Value
+	startup atomic.Pointer[time.Duration]
 
-	mu    sync.Mutex
-	ports [portCount]*port
-	bound bool
+	admin, status, health, prometheus port
 }
 
-// port is one bound address.
+// port is one of the four.
 type port struct {
-	listener net.Listener
-	server   *http.Server
+	name, address string
+	server        *http.Server
+	listener      net.Listener // nil: left out, or not bound yet
 }
 
-// The ports, in the order of their numbers.
-const (
-	adminPort = iota
-	statusPort
-	healthPort
-	prometheusPort
-	portCount
-)
+func (s *Server) ports() []*port { return []*port{&s.admin, &s.status, &s.health, &s.prometheus} }
 
-var portNames = [portCount]string{"admin", "status", "health", "prometheus"}
-
-// New makes a Server and registers its figures in src.Registry(). Nothing is bound yet.
+// New makes a Server and registers its figures in the proxy's registry. Nothing is bound yet.
 func New(src Sources, o Options) *Server {
-	if o.Logger == nil {
-		o.Logger = slog.Default()
-	}
-	s := &Server{src: src, opts: o, log: o.Logger, loggers: newLoggers(src.Level)}
-	s.inclusion = newInclusion(src.Included)
+	s := &Server{src: src, log: cmp.Or(o.Logger, slog.Default()), loggers: newLoggers(src.Level), inclusion: newInclusion(src.Included)}
+	s.admin = port{name: "admin", address: o.AdminAddr, server: newHTTPServer(s.adminHandler(), s.log)}
+	s.status = port{name: "status", address: o.StatusAddr, server: newHTTPServer(s.statusHandler(), s.log)}
+	s.health = port{name: "health", address: o.HealthAddr, server: newHTTPServer(s.healthHandler(), s.log)}
+	s.prometheus = port{name: "prometheus", address: o.PrometheusAddr, server: newHTTPServer(s.prometheusHandler(), s.log)}
 	s.registerStats()
 	s.registerIncluded()
 	src.Registry().Agent.MustRegister(figures.NewTable("", s.agentMetrics()))
 	return s
 }
 
-// Listen binds the addresses, so that [Server.Addr] answers. Run does it if it was not done.
-func (s *Server) Listen() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.bound {
-		return nil
-	}
-	addresses := [portCount]string{s.opts.AdminAddr, s.opts.StatusAddr, s.opts.HealthAddr, s.opts.PrometheusAddr}
-	handlers := [portCount]http.Handler{s.adminHandler(), s.statusHandler(), s.healthHandler(), s.prometheusHandler()}
-	for i, address := range addresses {
-		if address == "" {
+// Listen binds the addresses. Run does it if it was not done; whoever wants to ask for [Server.AdminAddr] and its like, or to Close, calls it before Run.
+func (s *Server) Listen() (err error) {
+	for _, p := range s.ports() {
+		if p.address == "" || p.listener != nil {
 			continue
 		}
-		l, err := net.Listen("tcp", address)
-		if err != nil {
-			s.closeLocked()
-			return fmt.Errorf("admin: %s port: %w", portNames[i], err)
+		if p.listener, err = net.Listen("tcp", p.address); err != nil {
+			s.Close()
+			return fmt.Errorf("admin: %s port: %w", p.name, err)
 		}
-		s.ports[i] = &port{listener: l, server: newHTTPServer(handlers[i], s.log)}
-		if i == adminPort && !l.Addr().(*net.TCPAddr).IP.IsLoopback() {
-			s.closeLocked()
-			return fmt.Errorf("admin: address %s is not loopback: the admin port has no authentication", address)
+		if p == &s.admin && !p.addr().(*net.TCPAddr).IP.IsLoopback() {
+			s.Close()
+			return fmt.Errorf("admin: address %s is not loopback: the admin port has no authentication", p.address)
 		}
 	}
-	s.bound = true
 	return nil
 }
 
@@ -115,14 +96,14 @@ func (s *Server) Run(ctx context.Context) error {
 	if err := s.Listen(); err != nil {
 		return err
 	}
-	failed := make(chan error, portCount)
-	for i, p := range s.ports {
-		if p == nil {
+	failed := make(chan error, len(s.ports()))
+	for _, p := range s.ports() {
+		if p.listener == nil {
 			continue
 		}
 		go func() {
 			if err := p.server.Serve(p.listener); !errors.Is(err, http.ErrServerClosed) {
-				failed <- fmt.Errorf("admin: %s port: %w", portNames[i], err)
+				failed <- fmt.Errorf("admin: %s port: %w", p.name, err)
 			}
 		}()
 	}
@@ -137,14 +118,8 @@ func (s *Server) Run(ctx context.Context) error {
 
 // Close closes the ports with their connections. It may be called more than once.
 func (s *Server) Close() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.closeLocked()
-}
-
-func (s *Server) closeLocked() {
-	for _, p := range s.ports {
-		if p != nil {
+	for _, p := range s.ports() {
+		if p.listener != nil {
 			_ = p.server.Close() // nobody is there to hear of it
 			_ = p.listener.Close()
 		}
@@ -152,22 +127,20 @@ func (s *Server) closeLocked() {
 }
 
 // AdminAddr returns where the admin port is bound, nil if it is left out.
-func (s *Server) AdminAddr() net.Addr { return s.addr(adminPort) }
+func (s *Server) AdminAddr() net.Addr { return s.admin.addr() }
 
 // StatusAddr returns where the status port is bound, nil if it is left out.
-func (s *Server) StatusAddr() net.Addr { return s.addr(statusPort) }
+func (s *Server) StatusAddr() net.Addr { return s.status.addr() }
 
 // HealthAddr returns where the health port is bound, nil if it is left out.
-func (s *Server) HealthAddr() net.Addr { return s.addr(healthPort) }
+func (s *Server) HealthAddr() net.Addr { return s.health.addr() }
 
 // PrometheusAddr returns where the Prometheus port is bound, nil if it is left out.
-func (s *Server) PrometheusAddr() net.Addr { return s.addr(prometheusPort) }
+func (s *Server) PrometheusAddr() net.Addr { return s.prometheus.addr() }
 
-func (s *Server) addr(i int) net.Addr {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.ports[i] == nil {
+func (p *port) addr() net.Addr {
+	if p.listener == nil {
 		return nil
 	}
-	return s.ports[i].listener.Addr()
+	return p.listener.Addr()
 }

@@ -23,10 +23,9 @@ func (s *Server) state() adminv3.ServerInfo_State {
 
 // readyPage is the admin port's /ready: the state, with 200 only when it is LIVE.
 func (s *Server) readyPage(w http.ResponseWriter, _ *http.Request) {
-	state := s.state()
-	w.Header().Set("Content-Type", plainText)
+	state, status := s.state(), http.StatusOK
 	if state != adminv3.ServerInfo_LIVE {
-		w.WriteHeader(http.StatusServiceUnavailable)
+		status = http.StatusServiceUnavailable
 	}
-	_, _ = w.Write([]byte(state.String() + "\n"))
+	say(w, status, plainText, state.String()+"\n")
 }

@@ -1,10 +1,13 @@
 package admin
 
 import (
+	"slices"
+	"strconv"
 	"time"
 
 	adminv3 "github.com/envoyproxy/go-control-plane/envoy/admin/v3"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/figures"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -19,13 +22,7 @@ func (s *Server) registerStats() {
 		counter("update_success", func(t xdsclient.TypeStats) uint64 { return t.Accepted })
 		counter("update_rejected", func(t xdsclient.TypeStats) uint64 { return t.Rejected })
 		counter("update_attempt", func(t xdsclient.TypeStats) uint64 { return t.Attempts })
-		stats.GaugeFunc(func() uint64 {
-			at := s.src.XDS().Stats(typeURL).LastUpdate
-			if at.IsZero() {
-				return 0
-			}
-			return positive(at.UnixMilli())
-		}, prefix+"update_time")
+		stats.GaugeFunc(func() uint64 { return positive(s.src.XDS().Stats(typeURL).LastUpdate.UnixMilli()) }, prefix+"update_time") // 0 before the first
 	}
 	xds("cluster_manager.cds.", xdsclient.TypeCluster)
 	xds("listener_manager.lds.", xdsclient.TypeListener)
@@ -44,17 +41,16 @@ func (s *Server) registerStats() {
 	gauge("listener_manager.total_listeners_active", func() uint64 { return uint64(len(s.src.Program().Listeners)) })
 	gauge("listener_manager.workers_started", func() uint64 {
 		_ = s.ready() // a state that nobody asked about yet
-		_, was := s.startup()
-		return truth(was)
+		return truth(s.startup.Load() != nil)
 	})
 
 	gauge("server.state", func() uint64 { return uint64(s.state()) }) //nolint:gosec // an enum from 0 up
 	gauge("server.live", func() uint64 { return truth(s.state() == adminv3.ServerInfo_LIVE) })
 	gauge("server.uptime", func() uint64 { return positive(int64(time.Since(s.src.Started()) / time.Second)) })
 	gauge("server.version", func() uint64 { return versionNumber(s.src.Revision) })
-	gauge("server.memory_allocated", func() uint64 { return readMemory().objects })
-	gauge("server.memory_heap_size", func() uint64 { return readMemory().heap() })
-	gauge("server.memory_physical_size", func() uint64 { m := readMemory(); return m.total - m.released })
+	gauge("server.memory_allocated", func() uint64 { return readMemory().GetAllocated() })
+	gauge("server.memory_heap_size", func() uint64 { return readMemory().GetHeapSize() })
+	gauge("server.memory_physical_size", func() uint64 { return readMemory().GetTotalPhysicalBytes() })
 	gauge("server.days_until_first_cert_expiring", s.daysToExpiry)
 
 	// The control plane dashboard counts proxies by their connection to istiod.
@@ -70,28 +66,11 @@ func (s *Server) registerStats() {
 	gauge("workload_discovery.total", func() uint64 { return positive(int64(s.src.Workloads())) })
 }
 
-func truth(b bool) uint64 {
-	if b {
-		return 1
-	}
-	return 0
-}
+func truth(b bool) uint64 { return uint64(figures.Truth(b)) }
 
 // versionNumber is Envoy's: the first six hexadecimal digits of the revision as a number; 0 if they are none.
 func versionNumber(revision string) uint64 {
-	n := uint64(0)
-	for _, c := range revision[:min(len(revision), 6)] {
-		d := uint64(0)
-		switch {
-		case c >= '0' && c <= '9':
-			d = uint64(c - '0')
-		case c >= 'a' && c <= 'f':
-			d = uint64(c-'a') + 10
-		default:
-			return 0
-		}
-		n = n<<4 | d
-	}
+	n, _ := strconv.ParseUint(revision[:min(len(revision), 6)], 16, 64)
 	return n
 }
 
@@ -99,7 +78,7 @@ func versionNumber(revision string) uint64 {
 func (s *Server) daysToExpiry() uint64 {
 	first := time.Duration(-1)
 	for _, sec := range s.src.Secrets().Secrets() {
-		for _, c := range append(sec.Chain[:len(sec.Chain):len(sec.Chain)], sec.Anchors...) {
+		for _, c := range slices.Concat(sec.Chain, sec.Anchors) {
 			if left := max(time.Until(c.NotAfter), 0); first < 0 || left < first {
 				first = left
 			}

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"net/http"
-	"regexp"
 )
 
 // statsPage answers /stats. usedonly changes nothing: a stat is made when it is first used. Istio's metrics have labels and appear
@@ -10,18 +9,14 @@ import (
 func (s *Server) statsPage(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	if q.Get("format") == "prometheus" {
-		s.filtered(s.src.Registry().ProxyHandler()).ServeHTTP(w, r)
+		filtered(s.src.Registry().ProxyHandler()).ServeHTTP(w, r)
 		return
 	}
-	var keep func(string) bool
-	if f := q.Get("filter"); f != "" {
-		re, err := regexp.Compile(f)
-		if err != nil {
-			http.Error(w, "filter: "+err.Error(), http.StatusBadRequest)
-			return
-		}
-		keep = re.MatchString
+	re, ok := filterOf(w, r)
+	if !ok {
+		return
 	}
+	keep := func(name string) bool { return re == nil || re.MatchString(name) }
 	write := s.src.Registry().Stats.WriteText
 	contentType := plainText
 	switch format := q.Get("format"); format {

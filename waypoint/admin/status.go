@@ -8,15 +8,15 @@ import (
 
 // statusHandler answers on 15020 as pilot-agent does.
 func (s *Server) statusHandler() http.Handler {
-	merged := s.filtered(s.src.Registry().MergedHandler())
+	merged := filtered(s.src.Registry().MergedHandler())
 	mux := map[string]http.Handler{
 		readyPath:           http.HandlerFunc(s.healthz),
 		"/stats/prometheus": merged,
 		"/metrics":          merged,
-		"/quitquitquit":     localOnly(postOnly(http.HandlerFunc(s.agentQuit))),
+		"/quitquitquit":     localOnly(postOnly(s.quit("handling /quitquitquit, notifying pilot-agent to exit"))),
 		"/drain":            localOnly(postOnly(http.HandlerFunc(s.agentDrain))),
 		// DNS of the agent, which a waypoint does not run.
-		"/debug/ndsz": localOnly(http.HandlerFunc(noDNS)),
+		"/debug/ndsz": localOnly(fixed(http.StatusNotFound, jsonText, "{}")),
 	}
 	return sameOrigin(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		path := squeeze(r.URL.Path)
@@ -34,30 +34,17 @@ func (s *Server) statusHandler() http.Handler {
 	}))
 }
 
-func (s *Server) agentQuit(w http.ResponseWriter, _ *http.Request) {
-	ok(w)
-	s.log.Info("handling /quitquitquit, notifying pilot-agent to exit")
-	s.src.Quit()
-}
-
 func (s *Server) agentDrain(w http.ResponseWriter, _ *http.Request) {
 	ok(w)
 	s.log.Info("handling /drain, starting drain")
 	s.src.StartDrain(true)
 }
 
-func noDNS(w http.ResponseWriter, _ *http.Request) {
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(http.StatusNotFound)
-	_, _ = w.Write([]byte("{}"))
-}
-
 // ok is the answer to what needs no other, sent before the process may end: with a length, since an exit leaves no time for the last
 // chunk, and flushed.
 func ok(w http.ResponseWriter) {
-	w.Header().Set("Content-Type", plainText)
 	w.Header().Set("Content-Length", "3")
-	_, _ = w.Write([]byte("OK\n"))
+	say(w, http.StatusOK, plainText, "OK\n")
 	_ = http.NewResponseController(w).Flush()
 }
 

@@ -24,34 +24,23 @@ import (
 // That is enough to tell that two proxies have the same, and no more: what is inside cannot be redacted field by field. No proto
 // has fields of these names, so that a reader that does know the type skips them.
 type resolver struct {
+	*protoregistry.Types
 	// only lists prefixes of the message names that are decoded; nil: all that are linked in.
 	only []string
 }
 
 // depths are how much of a dump is decoded, most first: everything; the resources without their extensions; nothing of what came.
-var depths = []resolver{{}, {only: []string{"envoy.admin.v3.", "envoy.config."}}, {only: []string{"envoy.admin.v3."}}}
+var depths = [][]string{nil, {"envoy.admin.v3.", "envoy.config."}, {"envoy.admin.v3."}}
 
 func (r resolver) FindMessageByURL(url string) (protoreflect.MessageType, error) {
 	name := url[strings.LastIndexByte(url, '/')+1:]
 	wanted := func(prefix string) bool { return strings.HasPrefix(name, prefix) }
 	if r.only == nil || slices.ContainsFunc(r.only, wanted) {
-		if mt, err := protoregistry.GlobalTypes.FindMessageByURL(url); err == nil {
+		if mt, err := r.Types.FindMessageByURL(url); err == nil {
 			return mt, nil
 		}
 	}
 	return undecodedType(), nil
-}
-
-func (resolver) FindMessageByName(name protoreflect.FullName) (protoreflect.MessageType, error) {
-	return protoregistry.GlobalTypes.FindMessageByName(name)
-}
-
-func (resolver) FindExtensionByName(name protoreflect.FullName) (protoreflect.ExtensionType, error) {
-	return protoregistry.GlobalTypes.FindExtensionByName(name)
-}
-
-func (resolver) FindExtensionByNumber(name protoreflect.FullName, n protoreflect.FieldNumber) (protoreflect.ExtensionType, error) {
-	return protoregistry.GlobalTypes.FindExtensionByNumber(name, n)
 }
 
 // undecodedType is made when it is first needed, which in most proxies is never.
