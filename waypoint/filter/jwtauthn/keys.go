@@ -35,19 +35,6 @@ type key struct {
 	public any // as go-jose takes it
 }
 
-// unfetched tells whether istiod has no keys, and sends one of its own in their place.
-func (s *keySet) unfetched() bool {
-	_, ok := substitute(s.keys[0].public)
-	return ok
-}
-
-func (s *keySet) whyUnfetched() string {
-	if server, _ := substitute(s.keys[0].public); server != "" {
-		return "istiod could not fetch them from " + server
-	}
-	return "istiod could not fetch them"
-}
-
 // fits tells whether a token says that the key is its own. A token without a key's name may be that of any.
 func (k *key) fits(t *token) bool {
 	return (t.kid == "" || k.id == "" || k.id == t.kid) && (k.alg == "" || k.alg == t.alg)

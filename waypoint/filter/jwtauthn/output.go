@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -131,10 +132,7 @@ func (o *output) normalised(claims *structpb.Struct) *structpb.Struct {
 			continue
 		}
 		if out == claims { // which headers are made of, too
-			out = &structpb.Struct{Fields: make(map[string]*structpb.Value, len(claims.GetFields()))}
-			for k, v := range claims.GetFields() {
-				out.Fields[k] = v
-			}
+			out = &structpb.Struct{Fields: maps.Clone(claims.GetFields())}
 		}
 		out.Fields[name] = structpb.NewListValue(list)
 	}

@@ -97,8 +97,8 @@ func newProvider(c *jwtv3.JwtProvider, m *memory) (p *provider, notes []string, 
 		}
 		if p.local, err = parseKeys(text); err != nil { // requests without a token go on
 			notes = append(notes, "local_jwks: every token is refused: "+err.Error())
-		} else if p.local.unfetched() {
-			notes = append(notes, "every token of issuer "+strconv.Quote(p.issuer)+" is refused: "+p.local.whyUnfetched())
+		} else if why := p.local.unfetched(); why != "" {
+			notes = append(notes, "every token of issuer "+strconv.Quote(p.issuer)+" is refused: "+why)
 		}
 	}
 	return p, notes, nil
@@ -118,20 +118,20 @@ type accepted struct {
 
 // take verifies one token of the request. what it proves is a, which may be there when the status is bad.
 func (p *provider) take(c *check, f *found, wanted audiences) (*accepted, status) {
-	text := f.text
-	a := c.f.memory.tokens.get(p.number, text)
+	a := c.f.memory.tokens.get(p.number, f.text)
 	c.f.counts.remembered(a != nil)
 	var t *token
-	if a == nil {
-		text = strings.Clone(text) // it may stay for long, and the request's text is part of a larger one
+	if a != nil {
+		c.about = &a.facts
+	} else {
 		var s status
-		if t, s = parse(text); s != valid {
+		// It may stay for long, and the request's text is part of a larger one.
+		if t, s = parse(strings.Clone(f.text)); s != valid {
 			return nil, s
 		}
+		c.about = &t.facts
 	}
-	about := p.facts(t, a)
-	c.about = about
-	if s := p.allows(c, f, about, wanted); s != valid {
+	if s := p.allows(c, f, c.about, wanted); s != valid {
 		return nil, s
 	}
 	set, s := p.keys(c)
@@ -145,7 +145,6 @@ func (p *provider) take(c *check, f *found, wanted audiences) (*accepted, status
 		if t, s = parse(a.text); s != valid {
 			return nil, s
 		}
-		text = a.text
 	}
 	if s = set.verify(t); s == unknownKey && p.remote != nil {
 		if set, s = p.newerKeys(c, set); s == valid {
@@ -153,21 +152,14 @@ func (p *provider) take(c *check, f *found, wanted audiences) (*accepted, status
 		}
 	}
 	if s != valid {
-		if set != nil && set.unfetched() {
-			c.unfetched = set.whyUnfetched()
+		if set != nil {
+			c.unfetched = cmp.Or(set.unfetched(), c.unfetched)
 		}
 		return nil, s
 	}
-	a = p.accept(t, text, set)
+	a = p.accept(t, set)
 	c.f.memory.tokens.put(p.number, a)
 	return a, valid
-}
-
-func (p *provider) facts(t *token, a *accepted) *facts {
-	if a != nil {
-		return &a.facts
-	}
-	return &t.facts
 }
 
 // allows checks what a token says of itself, at each use.
@@ -230,10 +222,10 @@ func (c *check) fetchStatus(err error) status {
 }
 
 // accept works out what requests take from a token.
-func (p *provider) accept(t *token, text string, set *keySet) *accepted {
-	a := &accepted{facts: t.facts, text: text, set: set}
+func (p *provider) accept(t *token, set *keySet) *accepted {
+	a := &accepted{facts: t.facts, text: t.text, set: set}
 	a.headers, a.invalid = p.output.headers(t)
-	a.size = accountedToken + len(text)
+	a.size = accountedToken + len(t.text)
 	for _, h := range a.headers {
 		a.size += len(h)
 	}

@@ -17,15 +17,18 @@ const (
 	discardedKey = "3c5f887477dbf6f8165020e29d91462cf706a7c7b978c1bbfa2ad7af5d0cf43b"
 )
 
-// substitute tells whether a key is istiod's in place of those that it could not fetch, and from where, if istiod says.
-func substitute(public any) (server string, ok bool) {
-	k, isRSA := public.(*rsa.PublicKey)
+// unfetched says why there are no keys, and from where if istiod says so, when the set is istiod's in place of those that it could not fetch; "": it is not.
+func (s *keySet) unfetched() string {
+	k, isRSA := s.keys[0].public.(*rsa.PublicKey)
 	if !isRSA {
-		return "", false
+		return ""
 	}
 	modulus := k.N.Bytes()
-	if server, ok = strings.CutPrefix(string(modulus), unfetchedPrefix); ok {
-		return server, true
+	switch server, old := strings.CutPrefix(string(modulus), unfetchedPrefix); {
+	case old && server != "":
+		return "istiod could not fetch them from " + server
+	case old || fmt.Sprintf("%x", sha256.Sum256(modulus)) == discardedKey:
+		return "istiod could not fetch them"
 	}
-	return "", fmt.Sprintf("%x", sha256.Sum256(modulus)) == discardedKey
+	return ""
 }

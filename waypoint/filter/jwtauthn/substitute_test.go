@@ -16,8 +16,8 @@ func TestKeysThatIstiodCouldNotFetch(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if set.unfetched() != (want != "") || want != "" && set.whyUnfetched() != want {
-			t.Errorf("%s: %v, %s", modulus, set.unfetched(), set.whyUnfetched())
+		if set.unfetched() != want {
+			t.Errorf("%s: %s", modulus, set.unfetched())
 		}
 	}
 }
@@ -31,15 +31,15 @@ func TestKeyThatIstiodHasDiscarded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !set.unfetched() || set.whyUnfetched() != "istiod could not fetch them" {
-		t.Errorf("%v, %s", set.unfetched(), set.whyUnfetched())
+	if set.unfetched() != "istiod could not fetch them" {
+		t.Errorf("%s", set.unfetched())
 	}
 }
 
 // Only an RSA key can be istiod's.
 func TestOtherKeysAreNoSubstitute(t *testing.T) {
 	for _, alg := range []string{"ES256", "EdDSA", "HS256"} {
-		if set, err := parseKeys([]byte(newIssuer().keys(t, alg))); err != nil || set.unfetched() {
+		if set, err := parseKeys([]byte(newIssuer().keys(t, alg))); err != nil || set.unfetched() != "" {
 			t.Errorf("%s is taken for one, or %v", alg, err)
 		}
 	}

@@ -15,6 +15,7 @@ const maxNesting = 100
 // token is a JWT that has been read, but not verified.
 type token struct {
 	facts
+	text           string // as it came
 	signed         string // all of it; the signature has no padding
 	payload        string // the second section, as it came
 	header, claims *structpb.Struct
@@ -36,7 +37,7 @@ func parse(text string) (*token, status) {
 	if first == "" || second == "" || third == "" || strings.Contains(third, ".") {
 		return nil, badFormat
 	}
-	t := &token{payload: second}
+	t := &token{text: text, payload: second}
 	header, ok := decode(first)
 	if !ok {
 		return nil, badHeader
