@@ -152,13 +152,11 @@ func parseCluster(name string) (n clusterName) {
 	if len(parts) != 4 {
 		return n
 	}
-	for _, d := range parts[1] {
-		if d < '0' || d > '9' || n.port > 6553 {
-			return clusterName{}
-		}
-		n.port = n.port*10 + uint16(d-'0') //nolint:gosec // a digit
+	port, err := strconv.ParseUint(cmp.Or(parts[1], "0"), 10, 16)
+	if err != nil {
+		return n
 	}
-	n.host, n.subset = parts[3], parts[2]
+	n = clusterName{host: parts[3], subset: parts[2], port: uint16(port)}
 	if protocol, subset, ok := strings.Cut(n.subset, "/"); ok || protocol == "http" || protocol == "tcp" {
 		n.subset = subset
 	}
