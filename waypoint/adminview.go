@@ -62,8 +62,11 @@ func (s *Server) Workloads() int { return s.workloads.table.Len() }
 func (s *Server) Addresses() []net.Addr { return s.tunnels.Addresses() }
 
 // Connections counts the HBONE connections that were accepted and those that are open.
-func (s *Server) Connections() (uint64, int64) {
-	return ofConnections(s.tunnels, accepted)(), ofConnections(s.tunnels, open)()
+func (s *Server) Connections() (accepted uint64, open int64) {
+	for _, a := range s.tunnels.Acceptors() {
+		accepted, open = accepted+a.Stats.Accepted.Load(), open+a.Stats.Active.Load()
+	}
+	return accepted, open
 }
 
 // Draining tells whether the server is on its way out.

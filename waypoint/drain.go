@@ -27,12 +27,8 @@ func (s *Server) drain() {
 	if !s.cfg.Drain.ExitOnZero {
 		s.log.Info("Graceful termination period is " + grace.String() + ", starting...")
 		s.tunnels.Drain(hbone.Drain{Grace: grace, Latecomers: grace})
-		end := time.Now().Add(grace)
-		for time.Now().Before(end) {
-			// Nothing left to wait for, and no client can be on its way any more that would not get a GOAWAY: stay the
-			// whole time all the same, as pilot-agent does, because endpoints are withdrawn with a delay.
-			time.Sleep(min(time.Until(end), 100*time.Millisecond))
-		}
+		// Even with nothing left to wait for, stay the whole time, as pilot-agent does, because endpoints are withdrawn with a delay.
+		time.Sleep(grace)
 	} else {
 		s.tunnels.Drain(hbone.Drain{Latecomers: s.cfg.Drain.Minimum})
 		time.Sleep(s.cfg.Drain.Minimum)
@@ -45,9 +41,7 @@ func (s *Server) drain() {
 }
 
 // stopWelcoming makes the server unready and answers say that the connection ends.
-func (s *Server) stopWelcoming() {
-	s.exchange.Draining.Store(true)
-}
+func (s *Server) stopWelcoming() { s.exchange.Draining.Store(true) }
 
 // StartDrain begins to drain while the process goes on (POST /drain_listeners, POST /drain). skipExit: a SIGTERM that comes
 // later ends the process at once, because the drain has been had.

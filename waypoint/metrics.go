@@ -1,11 +1,8 @@
 package waypoint
 
 import (
-	"iter"
-	"maps"
 	"math"
 	"runtime/metrics"
-	"slices"
 	"strings"
 	"time"
 
@@ -15,11 +12,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/fields"
 	"github.com/gowaypoint/gowaypoint/waypoint/figures"
-	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
-	"github.com/gowaypoint/gowaypoint/waypoint/tunnel"
 )
 
 // figures is the table of the proxy's own metrics, beside Istio's: what is configured and not honoured, how old the configuration is, what the data
@@ -64,10 +59,9 @@ func (s *Server) figures() []figures.Figure {
 		figures.Counter("tcp_sessions_denied_total", tcp.Denied.Load, "TCP sessions that policy or configuration refused."),
 		figures.Counter("tcp_sessions_failed_total", tcp.Failed.Load, "TCP sessions that reached no endpoint."),
 
-		figures.Counter("hbone_connections_total", ofConnections(t, accepted), "HBONE connections accepted."),
-		figures.Gauge("hbone_connections_active", ofConnections(t, open), "HBONE connections that are open."),
-		figures.Counter("hbone_handshakes_failed_total", ofConnections(t, func(a *hbone.AcceptStats) uint64 { return a.HandshakeFailed.Load() }),
-			"Connections that did not pass the TLS handshake."),
+		figures.Counter("hbone_connections_total", func() uint64 { accepted, _ := s.Connections(); return accepted }, "HBONE connections accepted."),
+		figures.Gauge("hbone_connections_active", func() int64 { _, open := s.Connections(); return open }, "HBONE connections that are open."),
+		figures.Counter("hbone_handshakes_failed_total", s.failedHandshakes, "Connections that did not pass the TLS handshake."),
 		figures.Counter("hbone_connections_refused_total", t.Limit.Refused.Load, "Connections refused because there are as many as may be (globalDownstreamConnectionLimit)."),
 		figures.Counter("hbone_newcomers_closed_total", t.Newcomers.Closed.Load, "Connections closed before their first tunnel to make room for others: one client had too many."),
 		figures.Counter("tunnels_ended_for_memory_total", t.Share.Ended.Load, "Tunnels reset to make room for clients that have fewer, those first whose client reads nothing."),
@@ -101,7 +95,7 @@ func (s *Server) figures() []figures.Figure {
 		}},
 		figures.Counter("connections_without_descriptor_total", s.descriptors.Refused.Load, "Connections refused, from clients or to endpoints, because the limit of open files is near."),
 		{Name: "certificate_end_timestamp_seconds", Type: gauge, Help: "When the workload certificate ends; a new one comes at about half of its life.", Values: func(show figures.Show) {
-			if end, ok := s.secrets.Expiry(identity.WorkloadCertificate); ok {
+			if end, ok := s.secrets.Status(identity.WorkloadCertificate).Expiry(); ok {
 				show(float64(end.Unix()))
 			}
 		}},
@@ -127,26 +121,20 @@ func (s *Server) figures() []figures.Figure {
 
 const counter, gauge = prometheus.CounterValue, prometheus.GaugeValue
 
-func sum[T any, N int64 | uint64](all iter.Seq[T], of func(T) N) (n N) {
-	for x := range all {
-		n += of(x)
+func (s *Server) ofClusters(stat func(*cluster.Stats) int64) func() int64 {
+	return func() (n int64) {
+		for _, c := range s.clusters.All() {
+			n += stat(&c.Stats)
+		}
+		return n
+	}
+}
+
+func (s *Server) failedHandshakes() (n uint64) {
+	for _, a := range s.tunnels.Acceptors() {
+		n += a.Stats.HandshakeFailed.Load()
 	}
 	return n
-}
-
-func accepted(a *hbone.AcceptStats) uint64 { return a.Accepted.Load() }
-func open(a *hbone.AcceptStats) int64      { return a.Active.Load() }
-
-func ofConnections[N int64 | uint64](t *tunnel.Server, stat func(*hbone.AcceptStats) N) func() N {
-	return func() N {
-		return sum(slices.Values(t.Acceptors()), func(a *hbone.Acceptor) N { return stat(&a.Stats) })
-	}
-}
-
-func (s *Server) ofClusters(stat func(*cluster.Stats) int64) func() int64 {
-	return func() int64 {
-		return sum(maps.Values(s.clusters.All()), func(c *cluster.Cluster) int64 { return stat(&c.Stats) })
-	}
 }
 
 // runtimeMetric is one that does not stop the world.
@@ -162,28 +150,25 @@ func (s *Server) fieldsByClass(show figures.Show) {
 	}
 }
 
-func (s *Server) problemsByKind(show figures.Show) {
-	count := map[problems.Kind]int{}
+func (s *Server) countProblems() map[problems.Kind]float64 {
+	count := map[problems.Kind]float64{}
 	for _, p := range s.problems.Now() {
 		count[p.Kind]++
 	}
+	return count
+}
+
+func (s *Server) problemsByKind(show figures.Show) {
+	count := s.countProblems()
 	for _, kind := range problems.Kinds { // all of them: an alert needs to see that there is none
-		show(float64(count[kind]), string(kind))
+		show(count[kind], string(kind))
 	}
 }
 
 func (s *Server) behind(show figures.Show) {
-	lastGood, nobody := 0, 0
-	for _, p := range s.problems.Now() {
-		switch p.Kind {
-		case problems.Behind:
-			lastGood++
-		case problems.Refused:
-			nobody++
-		}
-	}
-	show(float64(lastGood), string(problems.LastGood))
-	show(float64(nobody), string(problems.Nobody))
+	count := s.countProblems()
+	show(count[problems.Behind], string(problems.LastGood))
+	show(count[problems.Refused], string(problems.Nobody))
 }
 
 // maxBehind bounds the series of parts: one mistake can concern all services.

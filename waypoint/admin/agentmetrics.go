@@ -37,16 +37,7 @@ func (s *Server) agentMetrics() []figures.Figure {
 // certificateExpiry shows when the first certificate of each secret ends.
 func (s *Server) certificateExpiry(show figures.Show) {
 	for _, sec := range s.src.Secrets().Secrets() {
-		end := time.Time{}
-		if len(sec.Chain) > 0 {
-			end = sec.Chain[0].NotAfter
-		}
-		for _, a := range sec.Anchors {
-			if end.IsZero() || a.NotAfter.Before(end) {
-				end = a.NotAfter
-			}
-		}
-		if !end.IsZero() {
+		if end, ok := sec.Expiry(); ok {
 			show(time.Until(end).Seconds(), sec.Name)
 		}
 	}

@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -81,10 +82,7 @@ func (c *csrSource) sign(ctx context.Context, csr []byte) (*issued, error) {
 }
 
 func (c *csrSource) call(ctx context.Context, client securityv1.IstioCertificateServiceClient, req *securityv1.IstioCertificateRequest) (*securityv1.IstioCertificateResponse, error) {
-	md := metadata.New(nil)
-	for k, v := range c.Headers {
-		md.Set(k, v)
-	}
+	md := metadata.New(c.Headers)
 	if c.ClusterID != "" {
 		md.Set("clusterid", c.ClusterID)
 	}
@@ -118,12 +116,7 @@ func splitChain(chain []string) (*issued, error) {
 	if len(chain) < 2 {
 		return nil, fmt.Errorf("the CA's answer has %d element(s); want the certificate chain and, last, the root", len(chain))
 	}
-	var leaf strings.Builder
-	for _, c := range chain[:len(chain)-1] {
-		leaf.WriteString(strings.TrimRight(c, "\n"))
-		leaf.WriteByte('\n')
-	}
-	return &issued{chain: []byte(leaf.String()), root: []byte(chain[len(chain)-1])}, nil
+	return &issued{chain: joinPEM(chain[:len(chain)-1]), root: []byte(chain[len(chain)-1])}, nil
 }
 
 // transport returns TLS towards the CA, verified against the root file, or plaintext on port 15010.
@@ -132,11 +125,7 @@ func (c *csrSource) transport() (credentials.TransportCredentials, error) {
 		c.log.Warn("the CA is asked in plaintext: the token can be read on the way; use port 15012", "address", c.Address)
 		return insecure.NewCredentials(), nil
 	}
-	name := c.ServerName
-	if name == "" {
-		name = c.host
-	}
-	cfg := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: name}
+	cfg := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: cmp.Or(c.ServerName, c.host)}
 	if c.RootCA != systemRootsValue {
 		path, err := c.rootFile()
 		if err != nil {
@@ -168,12 +157,10 @@ func (c *csrSource) rootFile() (string, error) {
 }
 
 func sleep(ctx context.Context, d time.Duration) error {
-	t := time.NewTimer(d)
-	defer t.Stop()
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-t.C:
+	case <-time.After(d):
 		return nil
 	}
 }
@@ -194,9 +181,5 @@ const (
 // must not return to a restarted istiod at one instant.
 func backoff(n int, most time.Duration) time.Duration {
 	const base = 500 * time.Millisecond
-	d := most
-	if n < 6 {
-		d = min(most, base<<n)
-	}
-	return jitter(d*3/4, 1.0/3)
+	return jitter(min(most, base<<min(n, 6))*3/4, 1.0/3)
 }

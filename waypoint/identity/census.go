@@ -12,14 +12,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/fields"
 )
 
-// refusedFields joins a [FieldError] for each field of a TLS message that is set and must not be ignored.
+// fieldErrorf says that a TLS context or secret is refused because of one field. path leads there from the compiled message.
+func fieldErrorf(path, format string, args ...any) error {
+	return fmt.Errorf("%s: %s", path, fmt.Sprintf(format, args...))
+}
+
+// refusedFields joins an error for each field of a TLS message that is set and must not be ignored.
 func refusedFields(m proto.Message) error {
-	var errs []error
-	walkFields(m.ProtoReflect(), "", func(path string, r *fields.Rule) {
-		if r.Class == fields.Refused {
-			errs = append(errs, fieldErrorf(path, "%s", r.Why))
-		}
-	})
+	errs := refusedIn(m.ProtoReflect(), "")
 	slices.SortFunc(errs, func(a, b error) int { return strings.Compare(a.Error(), b.Error()) })
 	return errors.Join(errs...)
 }
@@ -28,22 +28,22 @@ func refusedFields(m proto.Message) error {
 // nobody knows must not be dropped.
 const ofTLS = "envoy.extensions.transport_sockets.tls."
 
-func walkFields(m protoreflect.Message, prefix string, visit func(path string, r *fields.Rule)) {
+func refusedIn(m protoreflect.Message, prefix string) (errs []error) {
 	if len(m.GetUnknown()) > 0 {
-		visit(prefix+"(unknown fields)", &fields.Rule{Class: fields.Refused, Why: "fields of a newer API version are set"})
+		errs = append(errs, fieldErrorf(prefix+"(unknown fields)", "fields of a newer API version are set"))
 	}
-	m.Range(func(fd protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-		path, rule := prefix+string(fd.Name()), fields.Load().Of(fd)
-		visit(path, rule)
-		switch {
+	for fd, v := range m.Range {
+		switch path, rule := prefix+string(fd.Name()), fields.Load().Of(fd); {
+		case rule.Class == fields.Refused:
+			errs = append(errs, fieldErrorf(path, "%s", rule.Why))
 		case rule.Class != fields.Honoured || fd.Message() == nil || !strings.HasPrefix(string(fd.Message().FullName()), ofTLS):
 		case fd.IsList():
 			for i := range v.List().Len() {
-				walkFields(v.List().Get(i).Message(), fmt.Sprintf("%s[%d].", path, i), visit)
+				errs = append(errs, refusedIn(v.List().Get(i).Message(), fmt.Sprintf("%s[%d].", path, i))...)
 			}
 		default:
-			walkFields(v.Message(), path+".", visit)
+			errs = append(errs, refusedIn(v.Message(), path+".")...)
 		}
-		return true
-	})
+	}
+	return errs
 }

@@ -16,26 +16,17 @@ type common struct {
 	store      *Store
 	params     parameters
 	alpn       []string
-	certs      []certificateRef
+	certs      []*entry       // one that is given inline has an entry that no store knows
 	validation *validationRef // nil: peers are not verified
 }
 
-// certificateRef is a certificate given inline or by secret name.
-type certificateRef struct {
-	fixed *tls.Certificate
-	entry *entry
-}
-
-func (r certificateRef) load() (*tls.Certificate, error) {
-	if r.entry == nil {
-		return r.fixed, nil
-	}
-	sec, err := r.entry.load()
+func (e *entry) certificate() (*tls.Certificate, error) {
+	sec, err := e.load()
 	if err != nil {
 		return nil, err
 	}
 	if sec.certificate == nil {
-		return nil, fmt.Errorf("secret %q is not a certificate", r.entry.name)
+		return nil, fmt.Errorf("secret %q is not a certificate", e.name)
 	}
 	return sec.certificate, nil
 }
@@ -77,21 +68,19 @@ func (r *validationRef) load() (*verifier, error) {
 
 func (r *validationRef) merge(sec *secret) (*verifier, error) {
 	if sec.validation == nil {
-		return nil, fmt.Errorf("secret %q is not a validation context", sec.name)
+		return nil, fmt.Errorf("secret %q is not a validation context", sec.Name)
 	}
 	merged := &tlsv3.CertificateValidationContext{}
-	if r.base != nil {
-		merged = proto.Clone(r.base).(*tlsv3.CertificateValidationContext)
-	}
+	proto.Merge(merged, r.base)
 	proto.Merge(merged, sec.validation)
 	v, err := newVerifier(r.root, r.path, merged)
 	if err != nil {
-		return nil, fmt.Errorf("secret %q: %w", sec.name, err)
+		return nil, fmt.Errorf("secret %q: %w", sec.Name, err)
 	}
 	v.domains = sec.domains
 	if !v.verifiesAnything() {
 		// The author meant peers to be verified and named a secret for it.
-		return nil, fmt.Errorf("secret %q has no trusted CA", sec.name)
+		return nil, fmt.Errorf("secret %q has no trusted CA", sec.Name)
 	}
 	return v, nil
 }
@@ -113,14 +102,16 @@ func (s *Store) compileCommon(outer proto.Message, ctx *tlsv3.CommonTlsContext, 
 		if err != nil {
 			return nil, err
 		}
-		c.certs = append(c.certs, certificateRef{fixed: pair})
+		e := &entry{}
+		e.current.Store(&secret{certificate: pair})
+		c.certs = append(c.certs, e)
 	}
 	for i, sds := range ctx.GetTlsCertificateSdsSecretConfigs() {
 		e, err := c.require(fmt.Sprintf("%s.tls_certificate_sds_secret_configs[%d].name", commonPath, i), sds)
 		if err != nil {
 			return nil, err
 		}
-		c.certs = append(c.certs, certificateRef{entry: e})
+		c.certs = append(c.certs, e)
 	}
 	if c.validation, err = c.compileValidation(ctx); err != nil {
 		return nil, err
@@ -193,7 +184,7 @@ func (r *validationRef) checkBase() error {
 func (c *common) Ready() error {
 	var errs []error
 	for _, cert := range c.certs {
-		_, err := cert.load()
+		_, err := cert.certificate()
 		errs = append(errs, err)
 	}
 	if c.validation != nil {
@@ -205,8 +196,8 @@ func (c *common) Ready() error {
 
 // certificate picks the first certificate that suits the peer, or else the first.
 func (c *common) certificate(suits func(*tls.Certificate) error) (first *tls.Certificate, err error) {
-	for _, ref := range c.certs {
-		cert, err := ref.load()
+	for _, e := range c.certs {
+		cert, err := e.certificate()
 		if err != nil {
 			return nil, err
 		}
@@ -224,7 +215,7 @@ func (c *common) certificate(suits func(*tls.Certificate) error) (first *tls.Cer
 func (c *common) Peer(cs *tls.ConnectionState) Peer {
 	var local *tls.Certificate
 	if len(c.certs) > 0 {
-		local, _ = c.certs[0].load() // not ready any more: the local name stays empty
+		local, _ = c.certs[0].certificate() // not ready any more: the local name stays empty
 	}
 	return peerOf(cs, local)
 }

@@ -211,7 +211,7 @@ func TestCSRAndRotation(t *testing.T) {
 			t.Errorf("OUTPUT_CERTS %s: %v", f, err)
 		}
 	}
-	if exp, ok := store.Expiry(WorkloadCertificate); !ok || time.Until(exp) > 3*time.Second {
+	if exp, ok := store.Status(WorkloadCertificate).Expiry(); !ok || time.Until(exp) > 3*time.Second {
 		t.Errorf("expiry %v %v", exp, ok)
 	}
 }

@@ -76,7 +76,7 @@ func (s *Store) loadFile(e *entry, paths []string) error {
 	case e.name == systemRoots:
 		for _, p := range paths {
 			if pem, err := readFile(s.root, p); err == nil {
-				return s.setLocal(e.name, contentVersion(pem), anchorSecret(e.name, parsablePEM(pem), nil))
+				return s.set(e.name, contentVersion(pem), anchorSecret(e.name, parsablePEM(pem), nil))
 			}
 		}
 		return fmt.Errorf("no CA bundle of the operating system found in %s; the image needs one", strings.Join(paths, ", "))
@@ -85,7 +85,7 @@ func (s *Store) loadFile(e *entry, paths []string) error {
 		if err != nil {
 			return err
 		}
-		return s.setLocal(e.name, contentVersion(pem), anchorSecret(e.name, pem, nil))
+		return s.set(e.name, contentVersion(pem), anchorSecret(e.name, pem, nil))
 	}
 	chain, err := readFile(s.root, paths[0])
 	if err != nil {
@@ -95,7 +95,7 @@ func (s *Store) loadFile(e *entry, paths []string) error {
 	if err != nil {
 		return err
 	}
-	return s.setLocal(e.name, contentVersion(chain), certificateSecret(e.name, chain, key))
+	return s.set(e.name, contentVersion(chain), certificateSecret(e.name, chain, key))
 }
 
 // parsablePEM drops from an operating system's bundle the certificates that crypto/x509 refuses (a few

@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"cmp"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -46,10 +47,7 @@ func (k KeyKind) generate() (crypto.Signer, error) {
 
 // check returns the size of the RSA key. Above 8192 bits crypto/tls refuses a peer's key, ours included.
 func (k KeyKind) check() (rsaBits int, err error) {
-	bits := k.RSABits
-	if bits == 0 {
-		bits = 2048
-	}
+	bits := cmp.Or(k.RSABits, 2048)
 	if !k.ECDSA && (bits < 2048 || bits > 8192) {
 		return 0, fmt.Errorf("WORKLOAD_RSA_KEY_SIZE is %d: TLS peers accept 2048 to 8192 bits", bits)
 	}

@@ -153,12 +153,12 @@ func TestSecretsOfAnSDSServer(t *testing.T) {
 		{`{"custom_validator_config": {"name": "mine", "typed_config": {"@type": "type.googleapis.com/google.protobuf.Empty"}}}`, "validator mine: "},
 	} {
 		wantError(t, setRoots(s, validation(c.context)), c.err)
-		if a := s.lookup(TrustBundle, false).current.Load().anchors; len(a) != 1 || !a[0].Equal(ca.cert) {
+		if a := s.lookup(TrustBundle, false).current.Load().Anchors; len(a) != 1 || !a[0].Equal(ca.cert) {
 			t.Errorf("%s: other roots are in force", c.context)
 		}
 	}
 	wantError(t, setRoots(s, validation(`{"trusted_ca": {"inline_string": `+quote(next.pem)+`}}`)), "")
-	if a := s.lookup(TrustBundle, false).current.Load().anchors; len(a) != 1 || !a[0].Equal(next.cert) {
+	if a := s.lookup(TrustBundle, false).current.Load().Anchors; len(a) != 1 || !a[0].Equal(next.cert) {
 		t.Error("the new roots are not in force")
 	}
 
@@ -238,7 +238,7 @@ func TestEndOfWhatIsNotThere(t *testing.T) {
 	s := newWorkload(t, newTestCA(t, "mesh", nil), waypointID)
 	s.Require("kubernetes://a")
 	for name, want := range map[string]bool{"default": true, "ROOTCA": true, "kubernetes://a": false, "kubernetes://b": false} {
-		if end, ok := s.Expiry(name); ok != want || ok != end.After(time.Now()) {
+		if end, ok := s.Status(name).Expiry(); ok != want || ok != end.After(time.Now()) {
 			t.Errorf("%s: %v %t", name, end, ok)
 		}
 	}

@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -168,10 +169,7 @@ const socketPoll = 100 * time.Millisecond
 // there, and if the folder cannot be written to: then somebody has mounted it, as SPIFFE's CSI driver does, and its server is not there yet. A certificate of istiod would give
 // the workload another identity than its operator chose.
 func external(c SourceConfig) (socket string, is bool, err error) {
-	name := c.SDSSocket
-	if name == "" {
-		name = defaultSDSSocket
-	}
+	name := cmp.Or(c.SDSSocket, defaultSDSSocket)
 	if filepath.Base(name) != name {
 		return "", false, fmt.Errorf("WORKLOAD_IDENTITY_SOCKET_FILE is %q: it must be a bare file name in ./%s", name, sdsSocketDir)
 	}

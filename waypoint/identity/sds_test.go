@@ -172,7 +172,7 @@ func TestSPIRE(t *testing.T) {
 		t.Helper()
 		eventually(t, "certificate "+serial, func() bool {
 			e := store.lookup(WorkloadCertificate, true).current.Load()
-			return store.Err(TrustBundle) == nil && e != nil && e.chain[0].SerialNumber.String() == serial
+			return store.Err(TrustBundle) == nil && e != nil && e.Chain[0].SerialNumber.String() == serial
 		})
 	}
 	// It is not registered at first.

@@ -6,7 +6,7 @@ import (
 	"crypto/x509"
 	"encoding/hex"
 	"fmt"
-	"net/url"
+	"slices"
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -25,19 +25,14 @@ var redacted = []byte("[redacted]")
 
 // secret is one immutable version of a named secret.
 type secret struct {
-	name    string
-	version string
-	updated time.Time
-	proto   *tlsv3.Secret // redacted; for config_dump
-	digest  string        // of the certificates: tells apart versions whose bytes come from files
+	SecretStatus
+	digest string // of the certificates: tells apart versions whose bytes come from files
 
 	certificate *tls.Certificate // nil for a validation context
-	chain       []*x509.Certificate
 
 	validation *tlsv3.CertificateValidationContext // nil for a certificate
-	anchors    []*x509.Certificate
-	leftOut    []string // certificates of the trust bundle that cannot be read
-	domains    domains  // nil: all anchors vouch for everybody
+	leftOut    []string                            // certificates of the trust bundle that cannot be read
+	domains    domains                             // nil: all anchors vouch for everybody
 }
 
 // newSecret parses and checks a tls.v3.Secret. Files it points to are read now and not watched.
@@ -45,17 +40,17 @@ func newSecret(root, name, version string, now time.Time, in *tlsv3.Secret) (*se
 	if err := refusedFields(in); err != nil {
 		return nil, fmt.Errorf("secret %q: %w", name, err)
 	}
-	s := &secret{name: name, version: version, updated: now, proto: proto.Clone(in).(*tlsv3.Secret)}
+	s := &secret{SecretStatus: SecretStatus{Name: name, Version: version, LastUpdated: now, Secret: proto.CloneOf(in)}}
 	var err error
-	switch t := s.proto.GetType().(type) {
+	switch t := s.Secret.GetType().(type) {
 	case *tlsv3.Secret_TlsCertificate:
-		s.certificate, s.chain, err = parseTLSCertificate(root, "tls_certificate", t.TlsCertificate)
+		s.certificate, s.Chain, err = parseTLSCertificate(root, "tls_certificate", t.TlsCertificate)
 		redactCertificate(t.TlsCertificate)
 	case *tlsv3.Secret_ValidationContext:
 		s.validation = in.GetValidationContext()
 		var v *verifier
 		if v, err = newVerifier(root, "validation_context", s.validation); err == nil {
-			s.anchors, s.leftOut = v.anchorCerts, v.leftOut
+			s.Anchors, s.leftOut = v.anchorCerts, v.leftOut
 		}
 	default:
 		err = fieldErrorf("type", "%T is not supported; a certificate or a validation context is", t)
@@ -64,23 +59,11 @@ func newSecret(root, name, version string, now time.Time, in *tlsv3.Secret) (*se
 		return nil, fmt.Errorf("secret %q: %w", name, err)
 	}
 	var raw [][]byte
-	for _, c := range append(s.chain[:len(s.chain):len(s.chain)], s.anchors...) {
+	for _, c := range slices.Concat(s.Chain, s.Anchors) {
 		raw = append(raw, c.Raw)
 	}
 	s.digest = contentVersion(raw...)
 	return s, nil
-}
-
-// domains are the roots that vouch for the identities of a trust domain, and for no other's.
-type domains map[string]*x509.CertPool
-
-// of are the roots for a certificate; nil if nobody vouches for its trust domain.
-func (d domains) of(c *x509.Certificate) *x509.CertPool {
-	id, err := url.Parse(identityOf(c))
-	if err != nil || id.Scheme != "spiffe" {
-		return nil
-	}
-	return d[id.Host]
 }
 
 func parseTLSCertificate(root, path string, c *tlsv3.TlsCertificate) (*tls.Certificate, []*x509.Certificate, error) {
@@ -146,18 +129,4 @@ func contentVersion(parts ...[]byte) string {
 		_, _ = h.Write(p)
 	}
 	return hex.EncodeToString(h.Sum(nil)[:8])
-}
-
-// expiry is the end of the certificate's life, or the earliest end among the trust anchors.
-func (s *secret) expiry() (time.Time, bool) {
-	if len(s.chain) > 0 {
-		return s.chain[0].NotAfter, true
-	}
-	var first time.Time
-	for _, c := range s.anchors {
-		if first.IsZero() || c.NotAfter.Before(first) {
-			first = c.NotAfter
-		}
-	}
-	return first, len(s.anchors) > 0
 }

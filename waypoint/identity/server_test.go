@@ -48,21 +48,21 @@ func TestExpiry(t *testing.T) {
 	ca, other := newTestCA(t, "mesh", nil), newTestCA(t, "other", nil)
 	chain, _ := ca.issue(t, leaf{notAfter: time.Now().Add(time.Minute)})
 	leafs := must(parseCertificates(chain))
-	if end, ok := (&secret{chain: leafs}).expiry(); !ok || !end.Equal(leafs[0].NotAfter) {
+	if end, ok := (SecretStatus{Chain: leafs}).Expiry(); !ok || !end.Equal(leafs[0].NotAfter) {
 		t.Error(end, ok)
 	}
 	early := *other.cert
 	early.NotAfter = ca.cert.NotAfter.Add(-time.Minute)
 	for _, anchors := range [][]*testCA{{ca, {cert: &early}}, {{cert: &early}, ca}} {
-		s := &secret{}
+		s := SecretStatus{}
 		for _, a := range anchors {
-			s.anchors = append(s.anchors, a.cert)
+			s.Anchors = append(s.Anchors, a.cert)
 		}
-		if end, ok := s.expiry(); !ok || !end.Equal(early.NotAfter) {
+		if end, ok := s.Expiry(); !ok || !end.Equal(early.NotAfter) {
 			t.Error(end, ok)
 		}
 	}
-	if _, ok := (&secret{}).expiry(); ok {
+	if _, ok := (SecretStatus{}).Expiry(); ok {
 		t.Error("nothing has an end")
 	}
 }

@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io/fs"
@@ -61,12 +62,7 @@ type SourceConfig struct {
 // NewSource picks the source as Istio's agent does: an SDS server on a socket, such as SPIRE's agent; mounted workload-spiffe-credentials when all three files
 // exist; what is mounted in ./etc/certs, whether or not FILE_MOUNTED_CERTS is set; and a CSR to the CA for the rest.
 func NewSource(c SourceConfig) (Source, error) {
-	if c.Root == "" {
-		c.Root = "."
-	}
-	if c.Log == nil {
-		c.Log = slog.New(slog.DiscardHandler)
-	}
+	c.Root, c.Log = cmp.Or(c.Root, "."), cmp.Or(c.Log, slog.New(slog.DiscardHandler))
 	socket, is, err := external(c)
 	if err != nil {
 		return nil, err

@@ -23,38 +23,46 @@ type SecretStatus struct {
 	Chain, Anchors []*x509.Certificate
 }
 
+// Expiry returns when a secret ends to be valid: the leaf's NotAfter, or the earliest NotAfter of a trust
+// bundle. It feeds `istio_agent_cert_expiry_seconds`; ok is false when the secret is not ready.
+func (s SecretStatus) Expiry() (end time.Time, ok bool) {
+	switch {
+	case len(s.Chain) > 0:
+		return s.Chain[0].NotAfter, true
+	case len(s.Anchors) > 0:
+		return validityOf(s.Anchors).until, true
+	}
+	return end, false
+}
+
+// Status says what there is of a secret. Why is nil when it is ready.
+func (s *Store) Status(name string) SecretStatus {
+	s.mu.Lock()
+	e := s.entries[name]
+	s.mu.Unlock()
+	if e == nil {
+		e = &entry{name: name}
+	}
+	return e.status()
+}
+
+// Err returns nil when name is ready, else why it is not.
+func (s *Store) Err(name string) error { return s.Status(name).Why }
+
 // Secrets lists every secret that is held or required, sorted by name.
-func (s *Store) Secrets() []SecretStatus {
-	var out []SecretStatus
+func (s *Store) Secrets() (out []SecretStatus) {
 	for _, e := range s.all() {
-		sec, err := e.load()
-		switch {
-		case err == nil:
-			out = append(out, SecretStatus{
-				Name: e.name, Version: sec.version, LastUpdated: sec.updated, Secret: sec.proto,
-				Chain: sec.chain, Anchors: sec.anchors,
-			})
-		case e.wanted.Load():
-			out = append(out, SecretStatus{
-				Name: e.name, Version: "uninitialized", Secret: &tlsv3.Secret{Name: e.name}, Warming: true, Why: err,
-			})
+		if status := e.status(); status.Why == nil || status.Warming {
+			out = append(out, status)
 		}
 	}
 	return out
 }
 
-// Expiry returns when a secret ends to be valid: the leaf's NotAfter, or the earliest NotAfter of a trust
-// bundle. It feeds `istio_agent_cert_expiry_seconds`; ok is false when the secret is not ready.
-func (s *Store) Expiry(name string) (t time.Time, ok bool) {
-	s.mu.Lock()
-	e := s.entries[name]
-	s.mu.Unlock()
-	if e == nil {
-		return time.Time{}, false
-	}
+func (e *entry) status() SecretStatus {
 	sec, err := e.load()
 	if err != nil {
-		return time.Time{}, false
+		return SecretStatus{Name: e.name, Version: "uninitialized", Secret: &tlsv3.Secret{Name: e.name}, Warming: e.wanted.Load(), Why: err}
 	}
-	return sec.expiry()
+	return sec.SecretStatus
 }

@@ -1,7 +1,7 @@
 package identity
 
 import (
-	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -43,13 +43,8 @@ type Store struct {
 
 	mu      sync.Mutex // serialises writers; readers use entry.current
 	entries map[string]*entry
-	subs    map[int]func(name string)
-	nextSub int
-
-	// Inputs of ROOTCA, merged by rebuildAnchors.
-	anchors, crl []byte
-	domains      map[string][]byte // of which anchors is made, if there are several
-	extra        []string
+	subs    map[*func(name string)]bool // a set
+	trust   trust
 }
 
 // entry is one name for as long as the Store lives; TLS contexts hold it.
@@ -64,23 +59,15 @@ var errNeverArrived = errors.New("not received yet")
 
 // NewStore returns an empty Store. Close it to stop watching files.
 func NewStore(o StoreOptions) *Store {
-	if o.Root == "" {
-		o.Root = "."
-	}
-	if o.Log == nil {
-		o.Log = slog.New(slog.DiscardHandler)
-	}
-	if o.Debounce == 0 {
-		o.Debounce = 100 * time.Millisecond
-	}
 	if o.Now == nil {
 		o.Now = time.Now
 	}
+	log := cmp.Or(o.Log, slog.New(slog.DiscardHandler))
 	return &Store{
-		root: o.Root, log: o.Log, now: o.Now,
-		files:   newFileWatcher(o.Debounce, o.Log),
+		root: cmp.Or(o.Root, "."), log: log, now: o.Now,
+		files:   newFileWatcher(cmp.Or(o.Debounce, 100*time.Millisecond), log),
 		entries: map[string]*entry{},
-		subs:    map[int]func(string){},
+		subs:    map[*func(string)]bool{},
 	}
 }
 
@@ -112,18 +99,6 @@ func (s *Store) entryLocked(name string) *entry {
 // Require declares that name is needed: files are loaded and watched, and [Store.Secrets] lists the name before it has arrived. Compiling a TLS context requires its names.
 func (s *Store) Require(name string) { s.lookup(name, true) }
 
-// Err returns nil when name is ready, else why it is not.
-func (s *Store) Err(name string) error {
-	s.mu.Lock()
-	e := s.entries[name]
-	s.mu.Unlock()
-	if e == nil {
-		e = &entry{name: name}
-	}
-	_, err := e.load()
-	return err
-}
-
 func (e *entry) load() (*secret, error) {
 	if sec := e.current.Load(); sec != nil {
 		return sec, nil
@@ -143,22 +118,20 @@ func (e *entry) load() (*secret, error) {
 func (s *Store) Subscribe(fn func(name string)) (cancel func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	id := s.nextSub
-	s.nextSub++
-	s.subs[id] = fn
+	s.subs[&fn] = true
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		delete(s.subs, id)
+		delete(s.subs, &fn)
 	}
 }
 
 func (s *Store) notify(name string) {
 	s.mu.Lock()
-	fns := slices.Collect(maps.Values(s.subs))
+	fns := slices.Collect(maps.Keys(s.subs))
 	s.mu.Unlock()
 	for _, fn := range fns {
-		fn(name)
+		(*fn)(name)
 	}
 }
 
@@ -175,12 +148,16 @@ func (s *Store) SetXDS(name, version string, sec *tlsv3.Secret) error {
 	if isLocal(name) {
 		return fmt.Errorf("secret %q: this name is served locally and cannot be set over xDS", name)
 	}
-	parsed, err := newSecret(s.root, name, version, s.now(), sec)
-	if err != nil {
-		return err
+	return s.set(name, version, sec)
+}
+
+// set makes in the current version of a secret and tells subscribers, unless it was re-sent unchanged.
+func (s *Store) set(name, version string, in *tlsv3.Secret) error {
+	sec, err := newSecret(s.root, name, version, s.now(), in)
+	if err == nil && s.lookup(name, false).set(sec) {
+		s.changed(sec)
 	}
-	s.put(s.lookup(name, false), parsed)
-	return nil
+	return err
 }
 
 // RemoveXDS notes that xDS has removed a secret. The last version stays in force until [Store.Retain] says that nobody names it any more,
@@ -207,24 +184,17 @@ func (s *Store) Retain(names []string) {
 	}
 }
 
-// put makes sec the current version of e and tells subscribers, unless it was re-sent unchanged.
-func (s *Store) put(e *entry, sec *secret) {
-	if e.set(sec) {
-		s.changed(sec)
-	}
-}
-
 // changed tells of a new version, without locks held.
 func (s *Store) changed(sec *secret) {
 	for _, c := range sec.leftOut {
-		s.log.Warn("a root certificate cannot be read and is left out: peers that only it vouches for are refused", "secret", sec.name, "reason", c)
+		s.log.Warn("a root certificate cannot be read and is left out: peers that only it vouches for are refused", "secret", sec.Name, "reason", c)
 	}
-	s.notify(sec.name)
+	s.notify(sec.Name)
 }
 
 func (e *entry) set(sec *secret) (changed bool) {
 	old := e.current.Load()
-	if old != nil && old.version == sec.version && old.digest == sec.digest && proto.Equal(old.proto, sec.proto) {
+	if old != nil && old.Version == sec.Version && old.digest == sec.digest && proto.Equal(old.Secret, sec.Secret) {
 		return false
 	}
 	e.current.Store(sec)
@@ -235,131 +205,12 @@ func (e *entry) set(sec *secret) (changed bool) {
 // SetWorkload replaces the workload certificate (`default`): a PEM chain, leaf first, and its key. On
 // error the old one stays.
 func (s *Store) SetWorkload(chainPEM, keyPEM []byte) error {
-	return s.setLocal(WorkloadCertificate, contentVersion(chainPEM), certificateSecret(WorkloadCertificate, chainPEM, keyPEM))
-}
-
-// SetAnchors replaces the roots that the certificate's issuer named (PEM). The trust bundle `ROOTCA` is
-// these and the extra anchors. On error the old bundle stays.
-func (s *Store) SetAnchors(pem []byte) error {
-	if len(pem) == 0 { // rebuildAnchors would take it for roots that are still to come
-		return errNoCertificates
-	}
-	return s.rebuildAnchors(func() { s.anchors, s.domains = slices.Clone(pem), nil })
-}
-
-// SetDomains is SetAnchors for a mesh of several trust domains, of which each has roots of its own (PEM): those of one vouch for no identity of another. The extra
-// anchors are left out, since they are for no domain.
-func (s *Store) SetDomains(roots map[string][]byte) error {
-	var all []byte
-	for _, name := range slices.Sorted(maps.Keys(roots)) {
-		if len(bytes.TrimSpace(roots[name])) == 0 {
-			return fmt.Errorf("trust domain %q has no roots", name)
-		}
-		all = append(append(all, roots[name]...), '\n')
-	}
-	if len(all) == 0 {
-		return errors.New("there is no trust domain")
-	}
-	return s.rebuildAnchors(func() { s.anchors, s.domains = all, maps.Clone(roots) })
-}
-
-// SetExtraAnchors replaces the roots that the mesh configuration adds (ProxyConfig.caCertificatesPem).
-// They are checked at once: found bad only when the issuer's roots arrive, they would keep these out too.
-func (s *Store) SetExtraAnchors(pems []string) error {
-	for i, p := range pems {
-		if _, _, err := parseRoots([]byte(p)); err != nil {
-			return fmt.Errorf("caCertificatesPem[%d]: %w", i, err)
-		}
-	}
-	return s.rebuildAnchors(func() { s.extra = slices.Clone(pems) })
-}
-
-// SetCRL replaces the revocation lists (PEM) that apply to `ROOTCA`; nil removes them.
-func (s *Store) SetCRL(pem []byte) error {
-	if len(pem) > 0 {
-		if _, err := parseCRLs(pem); err != nil {
-			return err
-		}
-	}
-	return s.rebuildAnchors(func() { s.crl = slices.Clone(pem) })
-}
-
-// rebuildAnchors applies a change to the inputs of ROOTCA and undoes it when the result does not parse.
-// The bundle comes into being with the issuer's roots: extra anchors alone are no mesh trust.
-func (s *Store) rebuildAnchors(change func()) error {
-	s.mu.Lock()
-	anchors, domains, crl, extra := s.anchors, s.domains, s.crl, s.extra
-	change()
-	if len(s.anchors) == 0 {
-		s.mu.Unlock()
-		return nil
-	}
-	var b strings.Builder
-	parts := []string{string(s.anchors)}
-	if s.domains == nil {
-		parts = append(parts, s.extra...)
-	}
-	for _, p := range parts {
-		b.WriteString(strings.TrimRight(p, "\n"))
-		b.WriteByte('\n')
-	}
-	pem := []byte(b.String())
-	sec, err := newSecret(s.root, TrustBundle, contentVersion(append([][]byte{pem, s.crl}, namesOf(s.domains)...)...), s.now(), anchorSecret(TrustBundle, pem, s.crl))
-	if err == nil {
-		sec.domains, err = poolsOf(s.domains)
-	}
-	changed := false
-	if err != nil {
-		s.anchors, s.domains, s.crl, s.extra = anchors, domains, crl, extra
-	} else {
-		changed = s.entryLocked(TrustBundle).set(sec) // under the lock: of two changes the later one stays
-	}
-	s.mu.Unlock()
-	if changed {
-		s.changed(sec)
-	}
-	return err
-}
-
-// namesOf tells apart bundles that have the same roots for other trust domains.
-func namesOf(roots map[string][]byte) (names [][]byte) {
-	for _, name := range slices.Sorted(maps.Keys(roots)) {
-		names = append(names, []byte(name), roots[name])
-	}
-	return names
-}
-
-func poolsOf(roots map[string][]byte) (domains, error) {
-	if roots == nil {
-		return nil, nil
-	}
-	out := domains{}
-	for name, pem := range roots {
-		certs, _, err := parseRoots(pem)
-		if err != nil {
-			return nil, fmt.Errorf("trust domain %q: %w", name, err)
-		}
-		out[name] = poolOf(certs)
-	}
-	return out, nil
-}
-
-func (s *Store) setLocal(name, version string, in *tlsv3.Secret) error {
-	sec, err := newSecret(s.root, name, version, s.now(), in)
-	if err != nil {
-		return err
-	}
-	s.put(s.lookup(name, false), sec)
-	return nil
+	return s.set(WorkloadCertificate, contentVersion(chainPEM), certificateSecret(WorkloadCertificate, chainPEM, keyPEM))
 }
 
 // all returns the entries sorted by name.
 func (s *Store) all() []*entry {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	out := make([]*entry, 0, len(s.entries))
-	for _, name := range slices.Sorted(maps.Keys(s.entries)) {
-		out = append(out, s.entries[name])
-	}
-	return out
+	return slices.SortedFunc(maps.Values(s.entries), func(a, b *entry) int { return strings.Compare(a.name, b.name) })
 }

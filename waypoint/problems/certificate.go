@@ -40,13 +40,11 @@ func (v *validity) leaving() time.Time { return v.to.Add(-min(leaveBefore, v.lif
 // now returns the certificate's validity, nil if there is none yet, and why there is none. One that came as soon as it was made counts from
 // then on, or one for half a minute would be old at once.
 func (c *WorkloadCertificate) now() (v *validity, why error) {
-	for _, secret := range c.Store.Secrets() {
-		if secret.Name != identity.WorkloadCertificate {
-			continue
-		}
-		if len(secret.Chain) == 0 {
-			return nil, secret.Why
-		}
+	secret := c.Store.Status(identity.WorkloadCertificate)
+	if secret.Warming {
+		return nil, secret.Why
+	}
+	if len(secret.Chain) > 0 {
 		v = &validity{secret.Chain[0].NotBefore, secret.Chain[0].NotAfter}
 		if came := secret.LastUpdated; came.After(v.from) && came.Sub(v.from) <= backDated {
 			v.from = came
