@@ -24,12 +24,7 @@ func DryRun(c Config, res config.Resources) (*config.Report, []config.Finding, e
 	if err != nil {
 		return nil, nil, err
 	}
-	defer func() {
-		s.outputs.flush()
-		s.clusters.Close()
-		s.outputs.files.Close()
-		s.secrets.Close()
-	}()
+	defer s.close()
 	options := s.compilerOptions()
 	options.Secret = nil
 	compile := options.AccessLog
