@@ -114,7 +114,7 @@ func TestAgentTakesThePod(t *testing.T) {
 				}
 				for _, r := range b.Reports {
 					if r.Loud {
-						t.Errorf("our agent warns: %s", r)
+						t.Errorf("our agent warns: %+v", r)
 					}
 				}
 				token := mountOf(t, d.Spec.Template.Spec, "istio-token") + "/" + volumeOf(t, d.Spec.Template.Spec, "istio-token").Projected.Sources[0].ServiceAccountToken.Path
