@@ -1,6 +1,7 @@
 package wasm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -199,7 +200,7 @@ func (in *instance) listen(ctx context.Context, s *rpc.Stream, token uint32, d *
 		}
 	}
 	end := ended(ctx, err)
-	end.trailers = s.Trailer()
+	end.trailers = cmp.Or(s.Trailer(), &header.Fields{}) // a stream that is refused or cut off has none
 	in.hear(token, d, onGRPCTrailingMetadata, end)
 	in.hear(token, d, onGRPCClose, end)
 }
