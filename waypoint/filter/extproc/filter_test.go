@@ -33,6 +33,8 @@ type processor struct {
 	mu    sync.Mutex
 	shown []string
 	over  chan struct{} // told when a stream has ended
+
+	address string // at which it listens
 }
 
 func (p *processor) Process(s servicev3.ExternalProcessor_ProcessServer) error {
@@ -84,6 +86,7 @@ func (p *processor) begin(t *testing.T, config string) filter.HTTP {
 	t.Cleanup(m.Close)
 	const many = 1 << 30
 	addr := l.Addr().String()
+	p.address = addr
 	m.Update(&program.Program{Clusters: map[string]*program.Cluster{"processor": {
 		Name: "processor", Protocol: program.UpstreamHTTP2, Limits: program.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
 		Endpoints: []*program.Endpoint{{Key: addr, Display: addr, Address: netip.MustParseAddrPort(addr), Weight: 1, Hops: []program.Hop{{Dial: addr}}}},
@@ -199,5 +202,23 @@ func TestRefused(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), why) {
 			t.Errorf("%s: %v, want a word about %s", config, err, why)
 		}
+	}
+}
+
+// A service that is named by its address is no cluster of the configuration, and may listen all the same.
+func TestListenerByAddress(t *testing.T) {
+	p := &processor{}
+	clusters := p.begin(t, "").(*httpFilter).Clusters
+	f := Build(t, HTTP(Options{Stats: metrics.NewStats(), Clusters: clusters}), "processor", Parse(t, &extprocv3.ExternalProcessor{},
+		`{"grpc_service":{"google_grpc":{"target_uri":"`+p.address+`","stat_prefix":"a"}},"observability_mode":true}`))
+	x := New("GET", "/")
+	if f.Request(x) != filter.Continue {
+		t.Fatalf("the request does not go on: %+v", x.TakeReply())
+	}
+	LifeOf(x).End()
+	select {
+	case <-p.over:
+	case <-time.After(time.Minute):
+		t.Error("the service has heard nothing")
 	}
 }

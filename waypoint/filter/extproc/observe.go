@@ -43,7 +43,8 @@ func (c *conversation) unheard() *filter.Reply {
 	c.mu.Lock()
 	err := c.err
 	c.mu.Unlock()
-	if err == nil && (c.f.Clusters == nil || c.f.Clusters.Get(c.target()) == nil) {
+	byAddress := c.service != nil && c.service.Direct != nil
+	if err == nil && (c.f.Clusters == nil || !byAddress && c.f.Clusters.Get(c.target()) == nil) {
 		err = errors.New("there is no such cluster")
 	}
 	if err == nil || err == io.EOF || c.failOpen {
