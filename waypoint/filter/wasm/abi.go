@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"log/slog"
+	"math"
 	"time"
 
 	"github.com/tetratelabs/wazero"
@@ -27,61 +28,77 @@ const (
 	statusUnimplemented       result = 12
 )
 
-// function is one of the host's, for plugins to call. a are its parameters; those that the ABI has as i32 are read as uint32, since the upper halves mean nothing.
+// function is one of the host's, for plugins to call.
 type function struct {
-	params int
-	call   func(in *instance, a []uint64) result
+	// params has a letter for each parameter. i is a number of 32 bits, I one of 64; p and l are where some bytes are in the plugin's memory, and how many; o is where
+	// a result goes.
+	params string
+	// call gets parameters that have passed [function.takes].
+	call func(in *instance, a []uint64) result
+}
+
+// takes clears the upper halves of parameters of 32 bits, which mean nothing. false: the plugin names bytes outside of its memory.
+func (f *function) takes(in *instance, a []uint64) bool {
+	for i, kind := range []byte(f.params) {
+		if kind != 'I' {
+			a[i] &= math.MaxUint32
+		}
+		if kind == 'l' && a[i-1]+a[i] > uint64(in.memory.Size()) {
+			return false
+		}
+	}
+	return true
 }
 
 // functions are those of the ABI, from version 0.1.0 to 0.2.1.
 func functions() map[string]function {
 	return map[string]function{
-		"proxy_log":                          {3, logText},
-		"proxy_get_log_level":                {1, logLevel},
-		"proxy_get_current_time_nanoseconds": {1, func(in *instance, a []uint64) result { return in.put64(a[0], uint64(time.Now().UnixNano())) }}, //nolint:gosec // after 1970
-		"proxy_set_tick_period_milliseconds": {1, func(in *instance, a []uint64) result {
-			in.tick(time.Duration(uint32(a[0])) * time.Millisecond)
+		"proxy_log":                          {"ipl", logText},
+		"proxy_get_log_level":                {"o", logLevel},
+		"proxy_get_current_time_nanoseconds": {"o", func(in *instance, a []uint64) result { return in.put64(a[0], uint64(time.Now().UnixNano())) }}, //nolint:gosec // after 1970
+		"proxy_set_tick_period_milliseconds": {"i", func(in *instance, a []uint64) result {
+			in.tick(time.Duration(a[0]) * time.Millisecond)
 			return statusOK
 		}},
-		"proxy_get_configuration":        {2, func(in *instance, a []uint64) result { return in.give(in.config, a[0], a[1]) }},
-		"proxy_get_status":               {3, callStatus},
-		"proxy_set_effective_context":    {1, setEffective},
-		"proxy_done":                     {0, func(*instance, []uint64) result { return statusOK }},
-		"proxy_call_foreign_function":    {6, foreign},
-		"proxy_continue_request":         {0, func(in *instance, _ []uint64) result { return goOn(in, []uint64{request}) }},
-		"proxy_continue_response":        {0, func(in *instance, _ []uint64) result { return goOn(in, []uint64{response}) }},
-		"proxy_continue_stream":          {1, goOn},
-		"proxy_close_stream":             {1, closeStream},
-		"proxy_clear_route_cache":        {0, clearRoute},
-		"proxy_send_local_response":      {8, answerItself},
-		"proxy_get_header_map_pairs":     {3, getPairs},
-		"proxy_set_header_map_pairs":     {3, setPairs},
-		"proxy_get_header_map_value":     {5, getValue},
-		"proxy_add_header_map_value":     {5, addValue},
-		"proxy_replace_header_map_value": {5, replaceValue},
-		"proxy_remove_header_map_value":  {3, removeValue},
-		"proxy_get_header_map_size":      {2, mapSize},
-		"proxy_get_buffer_bytes":         {5, getBuffer},
-		"proxy_set_buffer_bytes":         {5, setBuffer},
-		"proxy_get_buffer_status":        {3, bufferStatus},
-		"proxy_get_property":             {4, getProperty},
-		"proxy_set_property":             {4, setProperty},
-		"proxy_get_shared_data":          {5, getShared},
-		"proxy_set_shared_data":          {5, setShared},
-		"proxy_register_shared_queue":    {3, registerQueue},
-		"proxy_resolve_shared_queue":     {5, resolveQueue},
-		"proxy_enqueue_shared_queue":     {3, enqueue},
-		"proxy_dequeue_shared_queue":     {3, dequeue},
-		"proxy_define_metric":            {4, defineMetric},
-		"proxy_increment_metric":         {2, incrementMetric},
-		"proxy_record_metric":            {2, recordMetric},
-		"proxy_get_metric":               {2, getMetric},
-		"proxy_http_call":                {10, httpCall},
-		"proxy_grpc_call":                {12, grpcCall},
-		"proxy_grpc_stream":              {9, grpcStream},
-		"proxy_grpc_send":                {4, grpcSend},
-		"proxy_grpc_cancel":              {1, grpcCancel},
-		"proxy_grpc_close":               {1, grpcClose},
+		"proxy_get_configuration":        {"oo", func(in *instance, a []uint64) result { return give(in, in.config, a[0], a[1]) }},
+		"proxy_get_status":               {"ooo", callStatus},
+		"proxy_set_effective_context":    {"i", setEffective},
+		"proxy_done":                     {"", func(*instance, []uint64) result { return statusOK }},
+		"proxy_call_foreign_function":    {"pliioo", foreign},
+		"proxy_continue_request":         {"", func(in *instance, _ []uint64) result { return goOn(in, []uint64{request}) }},
+		"proxy_continue_response":        {"", func(in *instance, _ []uint64) result { return goOn(in, []uint64{response}) }},
+		"proxy_continue_stream":          {"i", goOn},
+		"proxy_close_stream":             {"i", closeStream},
+		"proxy_clear_route_cache":        {"", clearRoute},
+		"proxy_send_local_response":      {"iplplpli", answerItself},
+		"proxy_get_header_map_pairs":     {"ioo", getPairs},
+		"proxy_set_header_map_pairs":     {"ipl", setPairs},
+		"proxy_get_header_map_value":     {"iploo", getValue},
+		"proxy_add_header_map_value":     {"iplpl", addValue},
+		"proxy_replace_header_map_value": {"iplpl", replaceValue},
+		"proxy_remove_header_map_value":  {"ipl", removeValue},
+		"proxy_get_header_map_size":      {"io", mapSize},
+		"proxy_get_buffer_bytes":         {"iiioo", getBuffer},
+		"proxy_set_buffer_bytes":         {"iiipl", setBuffer},
+		"proxy_get_buffer_status":        {"ioo", bufferStatus},
+		"proxy_get_property":             {"ploo", getProperty},
+		"proxy_set_property":             {"plpl", setProperty},
+		"proxy_get_shared_data":          {"plooo", getShared},
+		"proxy_set_shared_data":          {"plpli", setShared},
+		"proxy_register_shared_queue":    {"plo", registerQueue},
+		"proxy_resolve_shared_queue":     {"plplo", resolveQueue},
+		"proxy_enqueue_shared_queue":     {"ipl", enqueue},
+		"proxy_dequeue_shared_queue":     {"ioo", dequeue},
+		"proxy_define_metric":            {"iplo", defineMetric},
+		"proxy_increment_metric":         {"iI", incrementMetric},
+		"proxy_record_metric":            {"iI", recordMetric},
+		"proxy_get_metric":               {"io", getMetric},
+		"proxy_http_call":                {"plplpliiio", httpCall},
+		"proxy_grpc_call":                {"plplplplplio", grpcCall},
+		"proxy_grpc_stream":              {"plplplplo", grpcStream},
+		"proxy_grpc_send":                {"ipli", grpcSend},
+		"proxy_grpc_cancel":              {"i", grpcCancel},
+		"proxy_grpc_close":               {"i", grpcClose},
 	}
 }
 
@@ -89,42 +106,41 @@ func functions() map[string]function {
 func link(r wazero.Runtime, code wazero.CompiledModule) error {
 	known := functions()
 	b := r.NewHostModuleBuilder("env")
-	n := 0
 	for _, f := range code.ImportedFunctions() {
 		module, name, _ := f.Import()
 		if module != "env" {
 			continue
 		}
-		n++
 		k := known[name]
-		if k.call == nil || k.params != len(f.ParamTypes()) || len(f.ResultTypes()) != 1 {
-			k.call = func(in *instance, _ []uint64) result { in.p.unimplemented(name); return statusUnimplemented }
+		if k.call == nil || len(k.params) != len(f.ParamTypes()) || len(f.ResultTypes()) != 1 {
+			k = function{"", func(in *instance, _ []uint64) result { in.p.unimplemented(name); return statusUnimplemented }}
 		}
 		results := len(f.ResultTypes())
 		b.NewFunctionBuilder().WithGoModuleFunction(api.GoModuleFunc(func(ctx context.Context, _ api.Module, stack []uint64) {
 			in, _ := ctx.Value(instanceKey{}).(*instance)
 			in.spend(callCost)
-			if got := k.call(in, stack); results > 0 {
+			got := statusInvalidMemoryAccess
+			if k.takes(in, stack) {
+				got = k.call(in, stack)
+			}
+			if results > 0 {
 				stack[0] = uint64(got)
 			}
 		}), f.ParamTypes(), f.ResultTypes()).Export(name)
-	}
-	if n == 0 {
-		return nil
 	}
 	_, err := b.Instantiate(context.Background())
 	return err
 }
 
-// bytes are some of the plugin's memory. They are valid until it runs again.
-func (in *instance) bytes(at, length uint64) ([]byte, bool) {
-	b, ok := in.memory.Read(uint32(at), uint32(length)) //nolint:gosec // the upper halves mean nothing
+// bytes are those that two parameters name, a p and an l. They are valid until the plugin runs again.
+func (in *instance) bytes(at, length uint64) []byte {
+	b, _ := in.memory.Read(uint32(at), uint32(length)) //nolint:gosec // takes has seen to it that they are there
 	in.spend(len(b))
-	return b, ok
+	return b
 }
 
 func (in *instance) put32(at uint64, v uint32) result {
-	if !in.memory.WriteUint32Le(uint32(at), v) { //nolint:gosec // likewise
+	if !in.memory.WriteUint32Le(uint32(at), v) { //nolint:gosec // it has 32 bits
 		return statusInvalidMemoryAccess
 	}
 	return statusOK
@@ -138,38 +154,22 @@ func (in *instance) put64(at, v uint64) result {
 }
 
 // give copies bytes into memory that the plugin allocates, and writes where they are and how many.
-func (in *instance) give(b []byte, atAt, lengthAt uint64) result {
-	at, got := in.room(len(b), atAt, lengthAt)
-	if got == statusOK && !in.memory.Write(at, b) {
-		return statusInvalidMemoryAccess
-	}
-	return got
-}
-
-func (in *instance) giveText(s string, atAt, lengthAt uint64) result {
-	at, got := in.room(len(s), atAt, lengthAt)
-	if got == statusOK && !in.memory.WriteString(at, s) {
-		return statusInvalidMemoryAccess
-	}
-	return got
-}
-
-// room has the plugin allocate memory.
-func (in *instance) room(length int, atAt, lengthAt uint64) (at uint32, _ result) {
-	in.spend(length)
+func give[T string | []byte](in *instance, b T, atAt, lengthAt uint64) result {
+	in.spend(len(b))
+	at, length := uint32(0), uint32(len(b)) //nolint:gosec // spend bounds it
 	if length > 0 {
 		in.size[0] = uint64(length)
 		if err := in.alloc.CallWithStack(in, in.size[:]); err != nil {
-			return 0, statusInternalFailure
+			return statusInternalFailure
 		}
-		if at = uint32(in.size[0]); at == 0 { //nolint:gosec // likewise
-			return 0, statusInvalidMemoryAccess
-		}
+		at = uint32(in.size[0]) //nolint:gosec // the upper half means nothing
 	}
-	if in.put32(atAt, at) != statusOK || in.put32(lengthAt, uint32(length)) != statusOK { //nolint:gosec // it fits into the memory
-		return 0, statusInvalidMemoryAccess
+	room, ok := in.memory.Read(at, length)
+	if !ok || at == 0 && length > 0 || in.put32(atAt, at) != statusOK {
+		return statusInvalidMemoryAccess
 	}
-	return at, statusOK
+	copy(room, b)
+	return in.put32(lengthAt, length)
 }
 
 // of is the request that the plugin means; nil: itself.
@@ -181,9 +181,8 @@ func (in *instance) of() *stream {
 }
 
 func setEffective(in *instance, a []uint64) result {
-	id := uint32(a[0]) //nolint:gosec // likewise
-	s := in.streams[id]
-	if s == nil && id != rootID {
+	s := in.streams[uint32(a[0])] //nolint:gosec // it has 32 bits
+	if s == nil && a[0] != rootID {
 		return statusBadArgument
 	}
 	in.effective, in.chosen = s, true
@@ -194,12 +193,8 @@ func setEffective(in *instance, a []uint64) result {
 var levels = [...]slog.Level{slog.LevelDebug - 4, slog.LevelDebug, slog.LevelInfo, slog.LevelWarn, slog.LevelError, slog.LevelError + 4}
 
 func logText(in *instance, a []uint64) result {
-	text, ok := in.bytes(a[1], a[2])
-	if !ok {
-		return statusInvalidMemoryAccess
-	}
-	level := uint32(a[0]) //nolint:gosec // likewise
-	if int(level) >= len(levels) {
+	text, level := in.bytes(a[1], a[2]), a[0]
+	if level >= uint64(len(levels)) {
 		return statusBadArgument
 	}
 	if in.p.log.Enabled(in, levels[level]) {
@@ -219,11 +214,8 @@ func logLevel(in *instance, a []uint64) result {
 
 // foreign are functions that a build of Envoy may add. Here is the one that plugins use: to have the request routed anew.
 func foreign(in *instance, a []uint64) result {
-	name, ok := in.bytes(a[0], a[1])
-	switch {
-	case !ok:
-		return statusInvalidMemoryAccess
-	case string(name) == "clear_route_cache":
+	name := in.bytes(a[0], a[1])
+	if string(name) == "clear_route_cache" {
 		return clearRoute(in, nil)
 	}
 	in.p.unimplemented("the foreign function " + string(name))

@@ -12,8 +12,7 @@ const (
 )
 
 // bufferOf finds a buffer, which only a body's may be changed; nil: it is not there now.
-func bufferOf(in *instance, kind uint64) (b *[]byte, body bool) {
-	which := uint32(kind) //nolint:gosec // the upper half means nothing
+func bufferOf(in *instance, which uint64) (b *[]byte, body bool) {
 	switch which {
 	case bufferRequestBody, bufferResponseBody:
 		if s := in.of(); s != nil {
@@ -32,14 +31,14 @@ func bufferOf(in *instance, kind uint64) (b *[]byte, body bool) {
 }
 
 func getBuffer(in *instance, a []uint64) result {
-	if uint32(a[0]) > bufferCallData { //nolint:gosec // likewise
+	if a[0] > bufferCallData {
 		return statusBadArgument
 	}
 	b, _ := bufferOf(in, a[0])
 	if b == nil {
 		return statusNotFound
 	}
-	start, length := uint64(uint32(a[1])), uint64(uint32(a[2])) //nolint:gosec // likewise
+	start, length := a[1], a[2]
 	if start > uint64(len(*b)) {
 		return statusBadArgument
 	}
@@ -47,7 +46,7 @@ func getBuffer(in *instance, a []uint64) result {
 	if length == 0 {
 		return statusOK // and nothing is written, as in Envoy
 	}
-	return in.give((*b)[start:start+length], a[3], a[4])
+	return give(in, (*b)[start:start+length], a[3], a[4])
 }
 
 func bufferStatus(in *instance, a []uint64) result {
@@ -64,13 +63,11 @@ func bufferStatus(in *instance, a []uint64) result {
 // setBuffer changes a body: at its beginning so many bytes are replaced, at its end more are added.
 func setBuffer(in *instance, a []uint64) result {
 	b, body := bufferOf(in, a[0])
-	data, ok := in.bytes(a[3], a[4])
-	start, length := uint64(uint32(a[1])), uint64(uint32(a[2])) //nolint:gosec // likewise
+	data := in.bytes(a[3], a[4])
+	start, length := a[1], a[2]
 	switch {
 	case b == nil:
 		return statusNotFound
-	case !ok:
-		return statusInvalidMemoryAccess
 	case !body:
 		return statusBadArgument
 	case start == 0:

@@ -35,7 +35,7 @@ func callStatus(in *instance, a []uint64) result {
 	if got := in.put32(a[0], now.status); got != statusOK {
 		return got
 	}
-	return in.giveText(now.text, a[1], a[2])
+	return give(in, now.text, a[1], a[2])
 }
 
 // number counts a call that begins, and gives the plugin its number.
@@ -77,12 +77,9 @@ func (in *instance) start(ctx context.Context, timeoutMillis, tokenAt uint64, as
 
 // httpCall is proxy_http_call: it asks a cluster.
 func httpCall(in *instance, a []uint64) result {
-	name, ok1 := in.bytes(a[0], a[1])
-	packed, ok2 := in.bytes(a[2], a[3])
-	text, ok3 := in.bytes(a[4], a[5])
-	if !ok1 || !ok2 || !ok3 {
-		return statusInvalidMemoryAccess
-	}
+	name := in.bytes(a[0], a[1])
+	packed := in.bytes(a[2], a[3])
+	text := in.bytes(a[4], a[5])
 	headers, ok := readPairs(packed)
 	cluster, clusters := string(name), in.p.h.Clusters
 	if !ok || clusters == nil || clusters.Get(cluster) == nil || int32(a[8]) < 0 { //nolint:gosec // likewise

@@ -47,23 +47,16 @@ func raw(b []byte) (proto.Message, error) {
 
 // target reads whom a plugin calls, and how: the service is a GrpcService, or the name of a cluster.
 func target(in *instance, a []uint64) (to *rpc.Service, method string, _ result) {
-	var parts [4]string // service, its name, method, metadata
-	for i := range parts {
-		b, ok := in.bytes(a[2*i], a[2*i+1])
-		if !ok {
-			return nil, "", statusInvalidMemoryAccess
-		}
-		parts[i] = string(b)
-	}
+	service := in.bytes(a[0], a[1])
 	g := &corev3.GrpcService{}
-	if proto.Unmarshal([]byte(parts[0]), g) != nil || g.GetTargetSpecifier() == nil {
-		g = &corev3.GrpcService{TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: parts[0]}}}
+	if proto.Unmarshal(service, g) != nil || g.GetTargetSpecifier() == nil {
+		g = &corev3.GrpcService{TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: string(service)}}}
 	}
 	to, err := rpc.NewService(g)
 	if clusters := in.p.h.Clusters; err != nil || to.Direct != nil || clusters == nil || clusters.Get(to.Cluster) == nil {
 		return nil, "", statusParseFailure
 	}
-	metadata, ok := readPairs([]byte(parts[3]))
+	metadata, ok := readPairs(in.bytes(a[6], a[7]))
 	if !ok {
 		return nil, "", statusBadArgument
 	}
@@ -71,7 +64,7 @@ func target(in *instance, a []uint64) (to *rpc.Service, method string, _ result)
 	for _, m := range metadata {
 		lines = consult.AppendLine(lines, m[0], m[1])
 	}
-	return to.With(lines), "/" + parts[1] + "/" + parts[2], statusOK
+	return to.With(lines), "/" + string(in.bytes(a[2], a[3])) + "/" + string(in.bytes(a[4], a[5])), statusOK
 }
 
 // grpcCall is proxy_grpc_call, with one message and one answer.
@@ -80,11 +73,7 @@ func grpcCall(in *instance, a []uint64) result {
 	if got != statusOK {
 		return got
 	}
-	b, ok := in.bytes(a[8], a[9])
-	if !ok {
-		return statusInvalidMemoryAccess
-	}
-	question, err := raw(b)
+	question, err := raw(in.bytes(a[8], a[9]))
 	if err != nil {
 		return statusBadArgument
 	}
@@ -247,11 +236,9 @@ func (d *dialogue) say(s said) result {
 }
 
 func grpcSend(in *instance, a []uint64) result {
-	b, ok := in.bytes(a[1], a[2])
+	b := in.bytes(a[1], a[2])
 	d := in.dialogues[uint32(a[0])] //nolint:gosec // the upper half means nothing
 	switch {
-	case !ok:
-		return statusInvalidMemoryAccess
 	case d == nil:
 		return statusNotFound
 	case d.out == nil:
@@ -261,7 +248,7 @@ func grpcSend(in *instance, a []uint64) result {
 	if err != nil {
 		return statusBadArgument
 	}
-	return d.say(said{message: m, length: int64(len(b)), last: uint32(a[3]) != 0}) //nolint:gosec // likewise
+	return d.say(said{message: m, length: int64(len(b)), last: a[3] != 0})
 }
 
 func grpcClose(in *instance, a []uint64) result {

@@ -111,7 +111,7 @@ type instance struct {
 	dialogues map[uint32]*dialogue // gRPC calls that are under way, by their numbers
 	answer    *answer              // to a call of the plugin's, which it is told of
 	config    []byte               // that it may read now, with which of the two
-	configOf  uint32
+	configOf  uint64
 	ticks     chan struct{} // closed when the plugin sets its timer anew; nil: it has none
 }
 

@@ -58,8 +58,7 @@ func (b block) get(name string) (string, bool) {
 }
 
 // blockOf finds a map. ok: there is such a kind of map.
-func blockOf(in *instance, kind uint64) (b block, ok bool) {
-	which := uint32(kind) //nolint:gosec // the upper half means nothing
+func blockOf(in *instance, which uint64) (b block, ok bool) {
 	if which >= maps {
 		return b, false
 	}
@@ -102,8 +101,8 @@ func changed(in *instance, kind uint64) (block, result) {
 	if !ok || b.fixed || b.fields() == nil {
 		return b, statusBadArgument
 	}
-	in.spend(b.fields().Len())                                     // each change looks at all lines
-	if s := in.of(); uint32(kind) == mapRequestHeaders && s.here { //nolint:gosec // likewise
+	in.spend(b.fields().Len()) // each change looks at all lines
+	if s := in.of(); kind == mapRequestHeaders && s.here {
 		s.x.ClearRoute()
 	}
 	return b, statusOK
@@ -116,28 +115,22 @@ func getPairs(in *instance, a []uint64) result {
 	}
 	var list [][2]string
 	b.lines(func(name, value string) { list = append(list, [2]string{name, value}) })
-	return in.give(writePairs(list), a[1], a[2])
+	return give(in, writePairs(list), a[1], a[2])
 }
 
 func getValue(in *instance, a []uint64) result {
 	b, ok := blockOf(in, a[0])
-	name, readable := in.bytes(a[1], a[2])
-	switch {
-	case !readable:
-		return statusInvalidMemoryAccess
-	case !ok:
-		return statusBadArgument
-	case b.fields() == nil && !b.fixed:
+	if !ok || b.fields() == nil && !b.fixed {
 		return statusBadArgument
 	}
-	value, ok := b.get(strings.ToLower(string(name)))
+	value, ok := b.get(strings.ToLower(string(in.bytes(a[1], a[2]))))
 	if !ok {
 		if in.p.module.old {
-			return in.give(nil, a[3], a[4])
+			return give(in, "", a[3], a[4])
 		}
 		return statusNotFound
 	}
-	return in.giveText(value, a[3], a[4])
+	return give(in, value, a[3], a[4])
 }
 
 func mapSize(in *instance, a []uint64) result {
@@ -151,11 +144,7 @@ func mapSize(in *instance, a []uint64) result {
 }
 
 func setPairs(in *instance, a []uint64) result {
-	packed, readable := in.bytes(a[1], a[2])
-	if !readable {
-		return statusInvalidMemoryAccess
-	}
-	list, ok := readPairs(packed)
+	list, ok := readPairs(in.bytes(a[1], a[2]))
 	if !ok {
 		return statusBadArgument
 	}
@@ -179,11 +168,8 @@ func addValue(in *instance, a []uint64) result     { return changeValue(in, a, t
 func replaceValue(in *instance, a []uint64) result { return changeValue(in, a, false) }
 
 func changeValue(in *instance, a []uint64, add bool) result {
-	name, ok1 := in.bytes(a[1], a[2])
-	value, ok2 := in.bytes(a[3], a[4])
-	if !ok1 || !ok2 {
-		return statusInvalidMemoryAccess
-	}
+	name := in.bytes(a[1], a[2])
+	value := in.bytes(a[3], a[4])
 	b, wrong := changed(in, a[0])
 	if wrong != statusOK {
 		return wrong
@@ -214,10 +200,7 @@ func (b block) set(name, value string, add bool) result {
 }
 
 func removeValue(in *instance, a []uint64) result {
-	name, ok := in.bytes(a[1], a[2])
-	if !ok {
-		return statusInvalidMemoryAccess
-	}
+	name := in.bytes(a[1], a[2])
 	b, wrong := changed(in, a[0])
 	if wrong != statusOK {
 		return wrong

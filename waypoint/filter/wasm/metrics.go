@@ -27,11 +27,10 @@ type custom struct {
 // maxNames bounds the names of metrics: a plugin may make them of what clients send.
 const maxNames = 1 << 20
 
-func (c *custom) find(id uint64) (m metric, ok bool) {
+func (c *custom) find(i uint64) (m metric, ok bool) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	i := uint32(id) //nolint:gosec // the upper half means nothing
-	if i == 0 || int(i) > len(c.list) {
+	if i == 0 || i > uint64(len(c.list)) {
 		return m, false
 	}
 	return c.list[i-1], true
@@ -39,10 +38,7 @@ func (c *custom) find(id uint64) (m metric, ok bool) {
 
 // defineMetric makes a metric, which is called wasmcustom.NAME as in Envoy.
 func defineMetric(in *instance, a []uint64) result {
-	text, ok := in.bytes(a[1], a[2])
-	if !ok {
-		return statusInvalidMemoryAccess
-	}
+	text := in.bytes(a[1], a[2])
 	name, stats, c := "wasmcustom."+string(text), in.p.h.Stats, &in.p.h.custom
 	m := metric{name: name}
 	c.mu.Lock()
@@ -55,7 +51,7 @@ func defineMetric(in *instance, a []uint64) result {
 		in.p.mistake(errors.New("the names of all plugins' metrics have more than 1 MiB"))
 		return statusInternalFailure
 	}
-	switch uint32(a[0]) { //nolint:gosec // likewise
+	switch a[0] {
 	case 0:
 		m.counter = stats.EnvoyCounter(name)
 	case 1:

@@ -20,15 +20,12 @@ var elsewhere = map[string]string{
 }
 
 func getProperty(in *instance, a []uint64) result {
-	path, ok := in.bytes(a[0], a[1])
-	if !ok {
-		return statusInvalidMemoryAccess
-	}
+	path := in.bytes(a[0], a[1])
 	value, ok := in.property(strings.Split(strings.TrimSuffix(string(path), "\x00"), "\x00"))
 	if !ok {
 		return statusNotFound
 	}
-	return in.give(value, a[2], a[3])
+	return give(in, value, a[2], a[3])
 }
 
 func (in *instance) property(path []string) ([]byte, bool) {
@@ -75,11 +72,8 @@ func (in *instance) property(path []string) ([]byte, bool) {
 }
 
 func setProperty(in *instance, a []uint64) result {
-	path, ok1 := in.bytes(a[0], a[1])
-	value, ok2 := in.bytes(a[2], a[3])
-	if !ok1 || !ok2 {
-		return statusInvalidMemoryAccess
-	}
+	path := in.bytes(a[0], a[1])
+	value := in.bytes(a[2], a[3])
 	s := in.of()
 	if s == nil {
 		return statusNotFound

@@ -4,7 +4,7 @@ import "github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 
 // goOn is proxy_continue_stream: a message that the plugin has paused goes on.
 func goOn(in *instance, a []uint64) result {
-	s, which := in.of(), uint32(a[0]) //nolint:gosec // the upper half means nothing
+	s, which := in.of(), a[0]
 	switch {
 	case which > 3:
 		return statusBadArgument
@@ -19,7 +19,7 @@ func goOn(in *instance, a []uint64) result {
 
 // closeStream ends the request without an answer.
 func closeStream(in *instance, a []uint64) result {
-	s, which := in.of(), uint32(a[0]) //nolint:gosec // likewise
+	s, which := in.of(), a[0]
 	switch {
 	case which > 3:
 		return statusBadArgument
@@ -39,14 +39,11 @@ func clearRoute(in *instance, _ []uint64) result {
 
 // answerItself is proxy_send_local_response.
 func answerItself(in *instance, a []uint64) result {
-	details, ok1 := in.bytes(a[1], a[2])
-	body, ok2 := in.bytes(a[3], a[4])
-	packed, ok3 := in.bytes(a[5], a[6])
-	if !ok1 || !ok2 || !ok3 {
-		return statusInvalidMemoryAccess
-	}
+	details := in.bytes(a[1], a[2])
+	body := in.bytes(a[3], a[4])
+	packed := in.bytes(a[5], a[6])
 	added, ok := readPairs(packed)
-	status := uint32(a[0]) //nolint:gosec // likewise
+	status := a[0]
 	if !ok || status < 200 || status > 599 {
 		return statusBadArgument
 	}
@@ -58,7 +55,7 @@ func answerItself(in *instance, a []uint64) result {
 	for _, h := range added {
 		headers = consult.AppendLine(headers, h[0], h[1])
 	}
-	s.reply = answered(in.p, int(status), string(details), string(body), headers, uint32(a[7])) //nolint:gosec // likewise
+	s.reply = answered(in.p, int(status), string(details), string(body), headers, uint32(a[7])) //nolint:gosec // they have 32 bits
 	s.wakeUp()
 	return statusOK
 }

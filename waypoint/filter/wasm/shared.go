@@ -57,10 +57,7 @@ func (s *shared) hold(more int) bool {
 }
 
 func getShared(in *instance, a []uint64) result {
-	name, ok := in.bytes(a[0], a[1])
-	if !ok {
-		return statusInvalidMemoryAccess
-	}
+	name := in.bytes(a[0], a[1])
 	all := &in.p.h.shared
 	all.mu.Lock()
 	v, ok := all.values[[2]string{in.p.vm, string(name)}]
@@ -68,19 +65,16 @@ func getShared(in *instance, a []uint64) result {
 	if !ok {
 		return statusNotFound
 	}
-	if got := in.give(v.value, a[2], a[3]); got != statusOK {
+	if got := give(in, v.value, a[2], a[3]); got != statusOK {
 		return got
 	}
 	return in.put32(a[4], v.cas)
 }
 
 func setShared(in *instance, a []uint64) result {
-	name, ok1 := in.bytes(a[0], a[1])
-	value, ok2 := in.bytes(a[2], a[3])
-	if !ok1 || !ok2 {
-		return statusInvalidMemoryAccess
-	}
-	all, key, cas := &in.p.h.shared, [2]string{in.p.vm, string(name)}, uint32(a[4]) //nolint:gosec // the upper half means nothing
+	name := in.bytes(a[0], a[1])
+	value := in.bytes(a[2], a[3])
+	all, key, cas := &in.p.h.shared, [2]string{in.p.vm, string(name)}, uint32(a[4]) //nolint:gosec // it has 32 bits
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	old, there := all.values[key]
@@ -102,10 +96,7 @@ func setShared(in *instance, a []uint64) result {
 }
 
 func registerQueue(in *instance, a []uint64) result {
-	name, ok := in.bytes(a[0], a[1])
-	if !ok {
-		return statusInvalidMemoryAccess
-	}
+	name := in.bytes(a[0], a[1])
 	ready := func(token uint32) {
 		in.tell(func() error {
 			_, err := in.run(nil, onQueueReady, rootID, uint64(token))
@@ -129,11 +120,8 @@ func registerQueue(in *instance, a []uint64) result {
 }
 
 func resolveQueue(in *instance, a []uint64) result {
-	vm, ok1 := in.bytes(a[0], a[1])
-	name, ok2 := in.bytes(a[2], a[3])
-	if !ok1 || !ok2 {
-		return statusInvalidMemoryAccess
-	}
+	vm := in.bytes(a[0], a[1])
+	name := in.bytes(a[2], a[3])
 	if len(vm) == 0 {
 		vm = []byte(in.p.vm)
 	}
@@ -150,17 +138,14 @@ func resolveQueue(in *instance, a []uint64) result {
 
 // queue finds a queue by its token.
 func (s *shared) queue(token uint64) *queue {
-	if i := uint32(token); i > 0 && int(i) <= len(s.queues) { //nolint:gosec // likewise
-		return s.queues[i-1]
+	if token > 0 && token <= uint64(len(s.queues)) {
+		return s.queues[token-1]
 	}
 	return nil
 }
 
 func enqueue(in *instance, a []uint64) result {
-	value, ok := in.bytes(a[1], a[2])
-	if !ok {
-		return statusInvalidMemoryAccess
-	}
+	value := in.bytes(a[1], a[2])
 	all := &in.p.h.shared
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -193,5 +178,5 @@ func dequeue(in *instance, a []uint64) result {
 	q.waiting = q.waiting[1:]
 	all.size -= len(value) + entry
 	all.mu.Unlock()
-	return in.give(value, a[1], a[2])
+	return give(in, value, a[1], a[2])
 }

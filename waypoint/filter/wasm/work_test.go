@@ -103,3 +103,16 @@ func TestHostWithALineBreak(t *testing.T) {
 		t.Errorf("%q", x.Request.Authority)
 	}
 }
+
+// Bytes that the plugin does not have are refused before a function sees them.
+func TestBytesOutsideOfTheMemory(t *testing.T) {
+	in := inside(t, tiny(t, "", nil))
+	defer in.leave()
+	const size, upper = 1 << 16, 7 << 32
+	f := functions()["proxy_log"]
+	for span, want := range map[[2]uint64]bool{{0, size}: true, {size, 0}: true, {upper, upper + 1}: true, {1, size}: false, {1<<32 - 1, 2}: false} {
+		if got := f.takes(in, []uint64{0, span[0], span[1]}); got != want {
+			t.Errorf("%d bytes at %d: %t", span[1], span[0], got)
+		}
+	}
+}
