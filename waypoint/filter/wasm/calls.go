@@ -1,6 +1,8 @@
 package wasm
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"net/http"
 	"strings"
@@ -20,69 +22,64 @@ const (
 
 // answer is what a call has brought.
 type answer struct {
-	head     *message.Head // nil: the call has failed
+	head     *message.Head // nil: there is none
 	trailers *header.Fields
 	body     []byte
 	status   uint32 // proxy_get_status: that of gRPC, or why the call has failed
 	text     string
 }
 
+// brought is what the plugin is being told of: nothing, perhaps.
+func (in *instance) brought() answer { return *cmp.Or(in.answer, &answer{}) }
+
 func callStatus(in *instance, a []uint64) result {
-	now := in.answer
-	if now == nil {
-		now = &answer{}
-	}
+	now := in.brought()
 	if got := in.put32(a[0], now.status); got != statusOK {
 		return got
 	}
 	return give(in, now.text, a[1], a[2])
 }
 
-// number counts a call that begins, and gives the plugin its number.
-func (in *instance) number(tokenAt uint64) (token uint32, got result) {
+// start makes a call on a goroutine of its own, for so long at most (0: any time), and gives the plugin its number. d is that of a gRPC call, which the plugin may take back.
+func (in *instance) start(d *dialogue, limit time.Duration, tokenAt uint64, call func(ctx context.Context, token uint64)) result {
 	p := in.p
 	if p.underway.Add(1) > maxCalls {
 		p.underway.Add(-1)
-		return 0, statusInternalFailure
+		return statusInternalFailure
 	}
-	token = p.tokens.Add(1)
-	if got = in.put32(tokenAt, token); got != statusOK {
+	token := p.tokens.Add(1)
+	if got := in.put32(tokenAt, token); got != statusOK {
 		p.underway.Add(-1)
+		return got
 	}
-	return token, got
-}
-
-// start makes a call on a goroutine of its own, and tells the plugin what has come of it.
-func (in *instance) start(ctx context.Context, timeoutMillis, tokenAt uint64, ask func(ctx context.Context) *answer, tell func(token uint64, a *answer) error) (token uint32, got result) {
-	if token, got = in.number(tokenAt); got != statusOK {
-		return 0, got
+	var ctx context.Context
+	var cancel context.CancelFunc
+	if limit > 0 {
+		ctx, cancel = context.WithTimeout(context.Background(), limit)
+	} else {
+		ctx, cancel = context.WithCancel(context.Background())
 	}
-	timeout := time.Duration(uint32(timeoutMillis)) * time.Millisecond //nolint:gosec // the upper half means nothing
-	if timeout == 0 {
-		timeout = callLimit
+	if d != nil {
+		d.cancel, in.dialogues[uint64(token)] = cancel, d
 	}
 	go func() {
-		defer in.p.underway.Add(-1)
-		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer p.underway.Add(-1)
 		defer cancel()
-		got := ask(ctx)
-		in.tell(func() error {
-			in.answer = got
-			defer func() { in.answer = nil }()
-			return tell(uint64(token), got)
-		})
+		call(ctx, uint64(token))
 	}()
-	return token, statusOK
+	return statusOK
+}
+
+// limitOf is how long a call with one answer may take.
+func limitOf(millis uint64) time.Duration {
+	return cmp.Or(time.Duration(millis)*time.Millisecond, callLimit) //nolint:gosec // it has 32 bits
 }
 
 // httpCall is proxy_http_call: it asks a cluster.
 func httpCall(in *instance, a []uint64) result {
-	name := in.bytes(a[0], a[1])
-	packed := in.bytes(a[2], a[3])
-	text := in.bytes(a[4], a[5])
-	headers, ok := readPairs(packed)
-	cluster, clusters := string(name), in.p.h.Clusters
-	if !ok || clusters == nil || clusters.Get(cluster) == nil || int32(a[8]) < 0 { //nolint:gosec // likewise
+	headers, ok := readPairs(in.bytes(a[2], a[3]))
+	cluster, clusters := string(in.bytes(a[0], a[1])), in.p.h.Clusters
+	if !ok || clusters == nil || clusters.Get(cluster) == nil || int32(a[8]) < 0 { //nolint:gosec // it is an i32
 		return statusBadArgument
 	}
 	q := &message.Head{Scheme: "http"}
@@ -105,19 +102,14 @@ func httpCall(in *instance, a []uint64) result {
 	if s := in.of(); s != nil && s.here {
 		s.x.Trace(q)
 	}
-	body := []byte(string(text))
-	_, got := in.start(context.Background(), a[8], a[9], func(ctx context.Context) *answer {
-		head, got, err := rpc.Do(ctx, clusters, cluster, q, body)
+	body := bytes.Clone(in.bytes(a[4], a[5]))
+	return in.start(nil, limitOf(a[8]), a[9], func(ctx context.Context, token uint64) {
+		head, text, err := rpc.Do(ctx, clusters, cluster, q, body)
 		if err != nil && ctx.Err() != nil { // Envoy's client answers itself when time is over
-			return &answer{head: &message.Head{Status: http.StatusGatewayTimeout}, body: []byte("upstream request timeout")}
+			head, text = &message.Head{Status: http.StatusGatewayTimeout}, []byte("upstream request timeout")
+		} else if err != nil {
+			head, text = &message.Head{Status: http.StatusServiceUnavailable}, []byte(err.Error())
 		}
-		if err != nil {
-			return &answer{head: &message.Head{Status: http.StatusServiceUnavailable}, body: []byte(err.Error())}
-		}
-		return &answer{head: head, body: got}
-	}, func(token uint64, got *answer) error {
-		_, err := in.run(nil, onHTTPCallResponse, rootID, token, lines0(got.head), uint64(len(got.body)), 0)
-		return err
+		in.tell(nil, &answer{head: head, body: text}, onHTTPCallResponse, rootID, token, lines0(head), uint64(len(text)), 0)
 	})
-	return got
 }

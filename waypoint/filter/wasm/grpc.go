@@ -45,6 +45,13 @@ func raw(b []byte) (proto.Message, error) {
 	return m, proto.Unmarshal(b, m)
 }
 
+// receive is the reverse: the bytes of the message that read gets from the service.
+func receive(read func(proto.Message) error) ([]byte, error) {
+	m := &emptypb.Empty{}
+	err := read(m)
+	return m.ProtoReflect().GetUnknown(), err
+}
+
 // target reads whom a plugin calls, and how: the service is a GrpcService, or the name of a cluster.
 func target(in *instance, a []uint64) (to *rpc.Service, method string, _ result) {
 	service := in.bytes(a[0], a[1])
@@ -77,37 +84,14 @@ func grpcCall(in *instance, a []uint64) result {
 	if err != nil {
 		return statusBadArgument
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	d := &dialogue{cancel: cancel}
-	token, got := in.start(ctx, a[10], a[11], func(ctx context.Context) *answer {
-		out := &emptypb.Empty{}
-		if err := service.Call(ctx, in.p.h.Clusters, method, question, out, nil); err != nil {
-			return ended(ctx, err)
-		}
-		body, err := proto.Marshal(out)
+	return in.start(&dialogue{}, limitOf(a[10]), a[11], func(ctx context.Context, token uint64) {
+		body, err := receive(func(out proto.Message) error { return service.Call(ctx, in.p.h.Clusters, method, question, out, nil) })
 		if err != nil {
-			return &answer{status: 13, text: err.Error()}
+			in.hearEnd(token, ended(ctx, err))
+			return
 		}
-		return &answer{head: &message.Head{Status: http.StatusOK}, body: body}
-	}, func(token uint64, got *answer) error {
-		cancel()
-		if !in.knows(uint32(token), d) { //nolint:gosec // it is one
-			return nil
-		}
-		delete(in.dialogues, uint32(token)) //nolint:gosec // likewise
-		if got.head == nil {
-			_, err := in.run(nil, onGRPCClose, rootID, token, uint64(got.status))
-			return err
-		}
-		_, err := in.run(nil, onGRPCReceive, rootID, token, uint64(len(got.body)))
-		return err
+		in.hear(token, true, &answer{head: &message.Head{Status: http.StatusOK}, body: body}, onGRPCReceive, uint64(len(body)))
 	})
-	if got != statusOK {
-		cancel()
-		return got
-	}
-	in.dialogues[token] = d
-	return statusOK
 }
 
 // ended is how a call has ended that brings nothing more.
@@ -130,32 +114,24 @@ func grpcStream(in *instance, a []uint64) result {
 	if got != statusOK {
 		return got
 	}
-	token, got := in.number(a[8])
-	if got != statusOK {
-		return got
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	d := &dialogue{cancel: cancel, out: make(chan said, maxSaid)}
-	in.dialogues[token] = d
-	go in.converse(ctx, service, method, token, d)
-	return statusOK
+	d := &dialogue{out: make(chan said, maxSaid)}
+	return in.start(d, 0, a[8], func(ctx context.Context, token uint64) { in.converse(ctx, service, method, token, d) })
 }
 
 // converse sends what the plugin says on a stream, until that ends.
-func (in *instance) converse(ctx context.Context, service *rpc.Service, method string, token uint32, d *dialogue) {
-	defer in.p.underway.Add(-1)
-	defer d.cancel()
+func (in *instance) converse(ctx context.Context, service *rpc.Service, method string, token uint64, d *dialogue) {
 	stream, err := service.Open(ctx, in.p.h.Clusters, method, nil, nil)
 	if err != nil {
-		in.hear(token, d, onGRPCClose, ended(ctx, err))
+		in.hearEnd(token, ended(ctx, err))
 		return
 	}
 	over := make(chan struct{})
 	go func() {
 		defer close(over)
-		in.listen(ctx, stream, token, d)
+		in.listen(ctx, stream, token)
 	}()
-	defer func() { d.cancel(); <-over; stream.Close() }()
+	defer stream.Close()
+	defer d.cancel() // first, so that the end of a stream does not count against its endpoint
 	for {
 		select {
 		case <-over:
@@ -173,51 +149,36 @@ func (in *instance) converse(ctx context.Context, service *rpc.Service, method s
 }
 
 // listen tells the plugin what comes on a stream.
-func (in *instance) listen(ctx context.Context, s *rpc.Stream, token uint32, d *dialogue) {
+func (in *instance) listen(ctx context.Context, s *rpc.Stream, token uint64) {
 	head, err := s.Head()
 	if err == nil {
-		in.hear(token, d, onGRPCInitialMetadata, &answer{head: head})
+		in.hear(token, false, &answer{head: head}, onGRPCInitialMetadata, lines0(head))
 	}
 	for err == nil {
-		m := &emptypb.Empty{}
-		var b []byte
-		if err = s.Receive(m); err == nil {
-			b, err = proto.Marshal(m)
-		}
-		if err == nil {
-			in.hear(token, d, onGRPCReceive, &answer{body: b})
+		var body []byte
+		if body, err = receive(s.Receive); err == nil {
+			in.hear(token, false, &answer{body: body}, onGRPCReceive, uint64(len(body)))
 		}
 	}
 	end := ended(ctx, err)
-	end.trailers = cmp.Or(s.Trailer(), &header.Fields{}) // a stream that is refused or cut off has none
-	in.hear(token, d, onGRPCTrailingMetadata, end)
-	in.hear(token, d, onGRPCClose, end)
+	end.trailers = cmp.Or(s.Trailer(), &header.Fields{})                           // a stream that is refused or cut off has none
+	in.hear(token, false, end, onGRPCTrailingMetadata, uint64(end.trailers.Len())) //nolint:gosec // never negative
+	in.hearEnd(token, end)
 }
 
-// knows tells whether the plugin wants to hear of a call. The caller is inside.
-func (in *instance) knows(token uint32, d *dialogue) bool { return in.dialogues[token] == d }
-
-// hear tells the plugin of something on a stream. The last that it hears is its end.
-func (in *instance) hear(token uint32, d *dialogue, e event, a *answer) {
-	in.tell(func() error {
-		if !in.knows(token, d) {
-			return nil
-		}
-		n := uint64(len(a.body))
-		switch e {
-		case onGRPCInitialMetadata:
-			n = lines0(a.head)
-		case onGRPCTrailingMetadata:
-			n = uint64(a.trailers.Len()) //nolint:gosec // never negative
-		case onGRPCClose:
-			n = uint64(a.status)
+// hear tells the plugin of something in a call that it has not taken back, with the number that goes with the event. last: it hears no more of it.
+func (in *instance) hear(token uint64, last bool, a *answer, e event, n uint64) {
+	in.tell(func() bool {
+		d := in.dialogues[token]
+		if last {
 			delete(in.dialogues, token)
 		}
-		in.answer = a
-		defer func() { in.answer = nil }()
-		_, err := in.run(nil, e, rootID, uint64(token), n)
-		return err
-	})
+		return d != nil
+	}, a, e, rootID, token, n)
+}
+
+func (in *instance) hearEnd(token uint64, a *answer) {
+	in.hear(token, true, a, onGRPCClose, uint64(a.status))
 }
 
 // say is proxy_grpc_send, or with nothing to send proxy_grpc_close.
@@ -237,7 +198,7 @@ func (d *dialogue) say(s said) result {
 
 func grpcSend(in *instance, a []uint64) result {
 	b := in.bytes(a[1], a[2])
-	d := in.dialogues[uint32(a[0])] //nolint:gosec // the upper half means nothing
+	d := in.dialogues[a[0]]
 	switch {
 	case d == nil:
 		return statusNotFound
@@ -252,14 +213,14 @@ func grpcSend(in *instance, a []uint64) result {
 }
 
 func grpcClose(in *instance, a []uint64) result {
-	if d := in.dialogues[uint32(a[0])]; d != nil && d.out != nil { //nolint:gosec // likewise
+	if d := in.dialogues[a[0]]; d != nil && d.out != nil {
 		return d.say(said{last: true})
 	}
 	return grpcCancel(in, a)
 }
 
 func grpcCancel(in *instance, a []uint64) result {
-	token := uint32(a[0]) //nolint:gosec // likewise
+	token := a[0]
 	d := in.dialogues[token]
 	if d == nil {
 		return statusNotFound
@@ -267,12 +228,4 @@ func grpcCancel(in *instance, a []uint64) result {
 	delete(in.dialogues, token)
 	d.cancel()
 	return statusOK
-}
-
-// trailersOf are those of an answer that has some.
-func (a *answer) trailersOf() *header.Fields {
-	if a == nil {
-		return nil
-	}
-	return a.trailers
 }

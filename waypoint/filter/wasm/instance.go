@@ -108,7 +108,7 @@ type instance struct {
 	current   *stream // of the event under way; nil: the root context
 	effective *stream // that the plugin has chosen in its place
 	chosen    bool
-	dialogues map[uint32]*dialogue // gRPC calls that are under way, by their numbers
+	dialogues map[uint64]*dialogue // gRPC calls that are under way, by their numbers
 	answer    *answer              // to a call of the plugin's, which it is told of
 	config    []byte               // that it may read now, with which of the two
 	configOf  uint64
@@ -127,7 +127,7 @@ func (in *instance) Value(key any) any {
 
 // newInstance starts a copy of the plugin's module, and configures it.
 func newInstance(p *plugin) (*instance, error) {
-	in := &instance{Context: context.Background(), p: p, gate: shut(), lastID: rootID, streams: map[uint32]*stream{}, dialogues: map[uint32]*dialogue{}}
+	in := &instance{Context: context.Background(), p: p, gate: shut(), lastID: rootID, streams: map[uint32]*stream{}, dialogues: map[uint64]*dialogue{}}
 	err := in.load()
 	if err != nil {
 		in.spoil()
@@ -272,17 +272,21 @@ func (in *instance) healthy() bool {
 
 func (in *instance) leave() { in.gate.leave() }
 
-// tell runs something of the plugin's own, for which no request waits.
-func (in *instance) tell(f func() error) {
-	in.gate.enter()
-	in.calls.Add(1)
-	defer in.leave()
-	if in.broken.Load() {
+// tell calls a function of the plugin for itself; no request waits for that. a is what a call has brought, for the plugin to read meanwhile. wanted is asked inside of the
+// instance whether it still wants to hear of it; nil: it does.
+func (in *instance) tell(wanted func() bool, a *answer, e event, args ...uint64) {
+	if !in.back() {
 		return
 	}
-	if err := f(); err != nil {
+	defer in.leave()
+	if wanted != nil && !wanted() {
+		return
+	}
+	in.answer = a
+	if _, err := in.run(nil, e, args...); err != nil {
 		in.p.mistake(err)
 	}
+	in.answer = nil
 }
 
 // tick calls the plugin at intervals; 0 ends that.
@@ -306,13 +310,7 @@ func (in *instance) tick(every time.Duration) {
 			case <-ours:
 				return
 			case <-t.C:
-				in.tell(func() error {
-					if in.ticks != ours {
-						return nil
-					}
-					_, err := in.run(nil, onTick, rootID)
-					return err
-				})
+				in.tell(func() bool { return in.ticks == ours }, nil, onTick, rootID)
 			}
 		}
 	}()

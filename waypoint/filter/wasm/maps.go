@@ -64,13 +64,9 @@ func blockOf(in *instance, which uint64) (b block, ok bool) {
 	}
 	switch which {
 	case mapCallHeaders, mapGRPCInitialMetadata:
-		if in.answer != nil {
-			b.head = in.answer.head
-		}
-		b.fixed = true
-		return b, true
+		return block{head: in.brought().head, fixed: true}, true
 	case mapCallTrailers, mapGRPCTrailingMetadata:
-		return block{trailers: in.answer.trailersOf(), fixed: true}, true
+		return block{trailers: in.brought().trailers, fixed: true}, true
 	}
 	s := in.of()
 	if s == nil {

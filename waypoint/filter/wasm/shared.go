@@ -1,6 +1,7 @@
 package wasm
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 )
@@ -29,17 +30,17 @@ type sharedValue struct {
 type queue struct {
 	vm, name string
 	waiting  [][]byte
-	ready    func(token uint32)
-	untold   int // messages of which ready has not been told yet
+	reader   *instance // that has registered it last
+	untold   int       // messages of which it has not been told yet
 }
 
 // announce tells the plugin of a queue of each message, one after the other.
-func (s *shared) announce(q *queue, token uint32) {
+func (s *shared) announce(q *queue, token uint64) {
 	for more := true; more; {
 		s.mu.Lock()
-		ready := q.ready
+		in := q.reader
 		s.mu.Unlock()
-		ready(token)
+		in.tell(nil, nil, onQueueReady, rootID, token)
 		s.mu.Lock()
 		q.untold--
 		more = q.untold > 0
@@ -95,43 +96,32 @@ func setShared(in *instance, a []uint64) result {
 	return statusOK
 }
 
+// token is that of a queue by its name; 0: there is none.
+func (s *shared) token(vm, name string) uint32 {
+	return uint32(1 + slices.IndexFunc(s.queues, func(q *queue) bool { return q.vm == vm && q.name == name })) //nolint:gosec // few
+}
+
 func registerQueue(in *instance, a []uint64) result {
-	name := in.bytes(a[0], a[1])
-	ready := func(token uint32) {
-		in.tell(func() error {
-			_, err := in.run(nil, onQueueReady, rootID, uint64(token))
-			return err
-		})
-	}
-	all := &in.p.h.shared
+	all, name := &in.p.h.shared, string(in.bytes(a[0], a[1]))
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	for i, q := range all.queues {
-		if q.vm == in.p.vm && q.name == string(name) { // another instance, or a newer configuration
-			q.ready = ready
-			return in.put32(a[2], uint32(i)+1) //nolint:gosec // few
+	if all.token(in.p.vm, name) == 0 { // else another instance has made it, or an older configuration
+		if !all.hold(len(name) + entry) {
+			return statusInternalFailure
 		}
+		all.queues = append(all.queues, &queue{vm: in.p.vm, name: name})
 	}
-	if !all.hold(len(name) + entry) {
-		return statusInternalFailure
-	}
-	all.queues = append(all.queues, &queue{vm: in.p.vm, name: string(name), ready: ready})
-	return in.put32(a[2], uint32(len(all.queues))) //nolint:gosec // likewise
+	token := all.token(in.p.vm, name)
+	all.queues[token-1].reader = in
+	return in.put32(a[2], token)
 }
 
 func resolveQueue(in *instance, a []uint64) result {
-	vm := in.bytes(a[0], a[1])
-	name := in.bytes(a[2], a[3])
-	if len(vm) == 0 {
-		vm = []byte(in.p.vm)
-	}
-	all := &in.p.h.shared
+	all, vm := &in.p.h.shared, cmp.Or(string(in.bytes(a[0], a[1])), in.p.vm)
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	for i, q := range all.queues {
-		if q.vm == string(vm) && q.name == string(name) {
-			return in.put32(a[4], uint32(i)+1) //nolint:gosec // likewise
-		}
+	if token := all.token(vm, string(in.bytes(a[2], a[3]))); token != 0 {
+		return in.put32(a[4], token)
 	}
 	return statusNotFound
 }
@@ -158,7 +148,7 @@ func enqueue(in *instance, a []uint64) result {
 	}
 	q.waiting = append(q.waiting, slices.Clone(value))
 	if q.untold++; q.untold == 1 {
-		go all.announce(q, uint32(a[0])) //nolint:gosec // likewise
+		go all.announce(q, a[0])
 	}
 	return statusOK
 }
