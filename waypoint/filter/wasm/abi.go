@@ -198,7 +198,7 @@ func logText(in *instance, a []uint64) result {
 		return statusBadArgument
 	}
 	if in.p.log.Enabled(in, levels[level]) {
-		in.log(levels[level], string(text))
+		in.p.log.Log(in, levels[level], "wasm log: "+string(text))
 	}
 	return statusOK
 }

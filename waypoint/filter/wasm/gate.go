@@ -7,8 +7,9 @@ import (
 
 // gate lets one in at a time. While nobody waits it costs a few nanoseconds, where a channel takes fifty.
 type gate struct {
-	all  atomic.Int32  // who is inside, and who waits
-	next chan struct{} // who leaves gives the place to one who waits; has room for one
+	all   atomic.Int32  // who is inside, and who waits
+	next  chan struct{} // who leaves gives the place to one who waits; has room for one
+	given atomic.Uint64 // how often that has happened
 }
 
 // shut returns a gate with the caller inside.
@@ -27,17 +28,19 @@ func (g *gate) enter() {
 	}
 }
 
-// within is enter for so long at most.
+// within is enter that gives up when somebody has been inside for all of limit.
 func (g *gate) within(limit time.Duration) bool {
 	if g.all.Add(1) == 1 {
 		return true
 	}
-	late := time.NewTimer(limit)
-	defer late.Stop()
-	select {
-	case <-g.next:
-		return true
-	case <-late.C:
+	for stuck := false; !stuck; {
+		before := g.given.Load()
+		select {
+		case <-g.next:
+			return true
+		case <-time.After(limit):
+			stuck = g.given.Load() == before
+		}
 	}
 	for n := g.all.Load(); n > 1; n = g.all.Load() {
 		if g.all.CompareAndSwap(n, n-1) {
@@ -50,6 +53,7 @@ func (g *gate) within(limit time.Duration) bool {
 
 func (g *gate) leave() {
 	if g.all.Add(-1) > 0 {
+		g.given.Add(1)
 		g.next <- struct{}{}
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"log/slog"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -40,6 +39,12 @@ const (
 	onGRPCClose
 	events
 )
+
+// eventsOf are those of the parts of a request, and of its answer.
+var eventsOf = [...]struct{ head, body, trailers event }{
+	request:  {onRequestHeaders, onRequestBody, onRequestTrailers},
+	response: {onResponseHeaders, onResponseBody, onResponseTrailers},
+}
 
 // eventNames are theirs in the ABI.
 var eventNames = [events]string{
@@ -94,8 +99,7 @@ type instance struct {
 	alloc  api.Function
 	on     [events]api.Function // nil: it has not been called so far. Each takes 12 KB
 
-	gate  *gate
-	calls atomic.Uint64 // how often somebody has entered
+	gate *gate
 	// broken: a call has failed in the middle, so its memory may be in disorder. Requests that it has go on as their failure policy says.
 	broken atomic.Bool
 
@@ -232,32 +236,12 @@ func (in *instance) explain(err error) error {
 	return errors.New(text)
 }
 
-// tryEnter enters if nobody is inside.
-func (in *instance) tryEnter() bool {
-	if !in.gate.try() {
-		return false
-	}
-	in.calls.Add(1)
-	return true
-}
-
 // enter waits to get in. false: somebody has been inside for longer than patience, or the instance is broken.
-func (in *instance) enter() bool {
-	for before := in.calls.Load(); !in.gate.within(patience); {
-		now := in.calls.Load()
-		if now == before {
-			return false
-		}
-		before = now
-	}
-	in.calls.Add(1)
-	return in.healthy()
-}
+func (in *instance) enter() bool { return in.gate.within(patience) && in.healthy() }
 
 // back is enter for a request that this instance knows: no other one will do. It waits for as long as others are inside; each of their calls ends by itself.
 func (in *instance) back() bool {
 	in.gate.enter()
-	in.calls.Add(1)
 	return in.healthy()
 }
 
@@ -314,8 +298,4 @@ func (in *instance) tick(every time.Duration) {
 			}
 		}
 	}()
-}
-
-func (in *instance) log(level slog.Level, text string) {
-	in.p.log.Log(in, level, "wasm log: "+text)
 }

@@ -38,9 +38,6 @@ type module struct {
 	misses atomic.Int32
 }
 
-// sees tells whether the module has one of two functions.
-func (m *module) sees(a, b event) bool { return m.has[a] || m.has[b] }
-
 // compileModule makes machine code of a module.
 func compileModule(bytes []byte) (*module, error) {
 	metered, err := meter.Meter(bytes)

@@ -3,10 +3,8 @@ package wasm
 import (
 	"errors"
 	"io"
-	"net/http"
 	"sync"
 
-	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
@@ -95,7 +93,7 @@ func (b *passage) hear() {
 	d := &s.sides[b.which]
 	switch reply := s.take(); {
 	case s.over:
-		b.over = errGone
+		b.over = consult.ErrGone
 	case reply != nil:
 		b.over = reply
 	case d.resumed:
@@ -156,7 +154,7 @@ func (b *passage) show(piece []byte, last bool) error {
 	}
 	defer s.in.leave()
 	if s.over {
-		return errGone
+		return consult.ErrGone
 	}
 	d := &s.sides[b.which]
 	if d.resumed { // since the last piece: that is for what was held back then, and not for this one
@@ -164,17 +162,15 @@ func (b *passage) show(piece []byte, last bool) error {
 		d.resumed = false
 	}
 	b.held = append(b.held, piece...)
-	d.body, d.last = &b.held, last && b.trailers.Len() == 0
+	d.body = &b.held
 	defer func() { d.body, d.trailers, d.resumed = nil, nil, false }()
 	came := last && b.trailers.Len() > 0
 	if last {
 		d.trailers = b.trailers // the plugin may add some
 	}
-	paused, err := b.call([...]event{onRequestBody, onResponseBody}[b.which], uint64(len(b.held)), d.last)
-	if err == nil && came {
-		if !paused || s.f.plugin.module.has[onRequestTrailers] {
-			paused, err = b.call([...]event{onRequestTrailers, onResponseTrailers}[b.which], uint64(b.trailers.Len()), false)
-		}
+	paused, err := s.show(b.which, eventsOf[b.which].body, uint64(len(b.held)), last && !came)
+	if err == nil && came && (!paused || s.f.plugin.module.has[onRequestTrailers]) {
+		paused, err = s.show(b.which, eventsOf[b.which].trailers, uint64(b.trailers.Len()), false)
 	}
 	if err == nil && paused && last {
 		err = s.rest(b.which, func(woken <-chan struct{}) error {
@@ -182,13 +178,13 @@ func (b *passage) show(piece []byte, last bool) error {
 			case <-woken:
 				return nil
 			case <-b.gone:
-				return errGone
+				return consult.ErrGone
 			}
 		})
 		paused = false
 	}
 	switch reply := s.take(); {
-	case errors.Is(err, errGone):
+	case errors.Is(err, consult.ErrGone):
 		return err
 	case err != nil:
 		return b.failed(err)
@@ -205,27 +201,13 @@ func (b *passage) show(piece []byte, last bool) error {
 	return nil
 }
 
-// call tells the plugin of a part. paused: it holds that back, and has sent no answer.
-func (b *passage) call(e event, size uint64, last bool) (paused bool, err error) {
-	end := uint64(0)
-	if last {
-		end = 1
-	}
-	s := b.s
-	result, err := s.in.run(s, e, uint64(s.id), size, end)
-	return result != 0 && s.reply == nil && !s.sides[b.which].resumed, err
-}
-
+// failed is what ends the body when the plugin has failed; nil: what is held back goes on, and so does the rest.
 func (b *passage) failed(err error) error {
-	f := b.s.f
-	f.plugin.mistake(err)
-	if b.s.off.Store(f.open); f.open {
-		b.release()
-		return nil
+	if r := b.s.failed(err); r != nil {
+		return r
 	}
-	return &filter.Reply{
-		Status: http.StatusServiceUnavailable, Details: "wasm_fail_stream", Cause: failures.FilterFailed, Why: "the Wasm plugin " + f.plugin.name + " has failed: " + err.Error(),
-	}
+	b.release()
+	return nil
 }
 
 // Buffered implements [filter.Source].

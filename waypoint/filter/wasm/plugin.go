@@ -106,7 +106,7 @@ func (l *lines) Write(b []byte) (int, error) {
 func (p *plugin) enter() (*instance, error) {
 	all := *p.instances.Load()
 	for _, in := range all {
-		if !in.broken.Load() && in.tryEnter() {
+		if !in.broken.Load() && in.gate.try() {
 			return in, nil
 		}
 	}

@@ -13,12 +13,6 @@ const state = "wasm."
 // maxState is how much a plugin may set for one request, in bytes, each time counted with entry more.
 const maxState = 64 << 10
 
-// elsewhere are properties that are attributes of another name here.
-var elsewhere = map[string]string{
-	"cluster_name": "cluster_name", "cluster_metadata": "cluster_metadata", "route_name": "route_name", "route_metadata": "route_metadata",
-	"upstream_host_metadata": "upstream_host_metadata", "listener_metadata": "listener_metadata", "listener_direction": "listener_direction",
-}
-
 func getProperty(in *instance, a []uint64) result {
 	path := in.bytes(a[0], a[1])
 	value, ok := in.property(strings.Split(strings.TrimSuffix(string(path), "\x00"), "\x00"))
@@ -59,14 +53,14 @@ func (in *instance) property(path []string) ([]byte, bool) {
 	if r == nil || in.p.h.CEL == nil {
 		return nil, false
 	}
-	switch {
-	case path[0] == "connection_id":
+	switch path[0] {
+	case "connection_id":
 		return in.p.h.CEL.Raw(r, "connection", "id")
-	case elsewhere[path[0]] != "":
+	case "cluster_name", "cluster_metadata", "route_name", "route_metadata", "upstream_host_metadata", "listener_metadata": // as attributes they are under xds
 		if s.here && !s.logging && s.sides[response].head == nil {
 			s.x.Route() // it is in the record then
 		}
-		return in.p.h.CEL.Raw(r, append([]string{"xds", elsewhere[path[0]]}, path[1:]...)...)
+		return in.p.h.CEL.Raw(r, append([]string{"xds"}, path...)...)
 	}
 	return in.p.h.CEL.Raw(r, path...)
 }

@@ -45,7 +45,6 @@ type side struct {
 	head     *message.Head  // nil: it has gone on, or has not come
 	trailers *header.Fields // likewise
 	body     *[]byte        // the piece that is on its way, or all that is held back
-	last     bool           // the body's end is in it
 	resumed  bool           // the plugin has said that it goes on
 	wake     chan struct{}  // there is news for who rests
 }
@@ -55,10 +54,7 @@ const (
 	response
 )
 
-var (
-	errGone   = errors.New("the client has gone")
-	errBroken = errors.New("its instance has ended, with what it knew of the request")
-)
+var errBroken = errors.New("its instance has ended, with what it knew of the request")
 
 // join gives the request a context in an instance that the caller is inside of.
 func (s *stream) join(in *instance) error {
@@ -110,23 +106,29 @@ func lines0(h *message.Head) (n uint64) {
 	return n + uint64(h.Fields.Len()) //nolint:gosec // never negative
 }
 
-// heads shows the plugin a head, and waits if it wants to.
-func (s *stream) heads(which int, e event, h *message.Head) error {
-	d := &s.sides[which]
-	d.head, d.last, d.resumed = h, !s.x.HasBody(), false
+// show tells the plugin of a part of one side, which has that size. paused: it holds that back, and has sent no answer.
+func (s *stream) show(which int, e event, size uint64, last bool) (paused bool, err error) {
 	end := uint64(0)
-	if d.last {
+	if last {
 		end = 1
 	}
-	paused, err := s.in.run(s, e, uint64(s.id), lines0(h), end)
-	if err == nil && paused != 0 {
+	result, err := s.in.run(s, e, uint64(s.id), size, end)
+	return result != 0 && s.reply == nil && !s.sides[which].resumed, err
+}
+
+// heads shows the plugin a head, and waits if it wants to.
+func (s *stream) heads(which int, h *message.Head) error {
+	d := &s.sides[which]
+	d.head, d.resumed = h, false
+	paused, err := s.show(which, eventsOf[which].head, lines0(h), !s.x.HasBody())
+	if paused {
 		err = s.rest(which, func(woken <-chan struct{}) error {
 			return consult.Wait(s.x, 0, func(ctx context.Context) error {
 				select {
 				case <-woken:
 					return nil
 				case <-ctx.Done():
-					return errGone
+					return consult.ErrGone
 				}
 			})
 		})
@@ -146,7 +148,6 @@ func (s *stream) rest(which int, wait func(woken <-chan struct{}) error) error {
 		s.in.leave()
 		err := wait(woken)
 		s.in.gate.enter()
-		s.in.calls.Add(1)
 		if err != nil {
 			return err
 		}
@@ -177,30 +178,41 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	s := &stream{f: f, x: x, here: true}
 	in, err := f.plugin.enter()
 	if err != nil {
-		return f.failed(s, err)
+		return s.settle(nil, err)
 	}
 	if err = s.join(in); err == nil {
 		x.SetLocal(f, s)
 		x.OnEnd(s.end)
-		err = s.heads(request, onRequestHeaders, x.Request)
+		err = s.heads(request, x.Request)
 	}
 	if err != nil {
 		x.SetLocal(f, nil) // the answer is the proxy's own: to see that, the plugin would see again what it has failed at
 	}
-	reply := s.take()
-	if err == nil && reply == nil && x.HasBody() && f.plugin.module.sees(onRequestBody, onRequestTrailers) {
+	return s.sendOn(request, err)
+}
+
+// sendOn leaves the instance when the plugin is through with a head, or has failed at it. The body follows through the plugin, if that wants to see it.
+func (s *stream) sendOn(which int, err error) filter.Action {
+	reply, has, e := s.take(), &s.f.plugin.module.has, eventsOf[which]
+	if err == nil && reply == nil && s.x.HasBody() && (has[e.body] || has[e.trailers]) {
 		s.remember()
-		x.GiveBody(newPassage(s, request, x.TakeBody()))
+		s.x.GiveBody(newPassage(s, which, s.x.TakeBody()))
 	}
 	s.here = false
-	in.leave()
-	switch {
-	case errors.Is(err, consult.ErrGone), errors.Is(err, errGone):
+	s.in.leave()
+	return s.settle(reply, err)
+}
+
+// settle says what becomes of the message after the plugin's answer, or its error.
+func (s *stream) settle(reply *filter.Reply, err error) filter.Action {
+	if errors.Is(err, consult.ErrGone) {
 		return filter.Abandon
-	case err != nil:
-		return f.failed(s, err)
-	case reply != nil:
-		return x.Reply(*reply)
+	}
+	if err != nil {
+		reply = s.failed(err)
+	}
+	if reply != nil {
+		return s.x.Reply(*reply)
 	}
 	return filter.Continue
 }
@@ -247,25 +259,10 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	}
 	s, err := s.back()
 	if err != nil {
-		f.failed(s, err)
+		s.settle(nil, err)
 		return
 	}
-	err = s.heads(response, onResponseHeaders, x.Response)
-	reply := s.take()
-	in := s.in
-	if err == nil && reply == nil && x.HasBody() && f.plugin.module.sees(onResponseBody, onResponseTrailers) {
-		s.remember()
-		x.GiveBody(newPassage(s, response, x.TakeBody()))
-	}
-	s.here = false
-	in.leave()
-	switch {
-	case errors.Is(err, consult.ErrGone), errors.Is(err, errGone):
-	case err != nil:
-		f.failed(s, err)
-	case reply != nil:
-		x.Reply(*reply)
-	}
+	s.sendOn(response, s.heads(response, x.Response))
 }
 
 // Finish implements [filter.Finisher]: the plugin may log the request.
@@ -304,16 +301,17 @@ func (s *stream) finish(log bool) {
 	delete(s.in.streams, s.id)
 }
 
-// failed settles a request at which the plugin has failed, as its policy says.
-func (f *httpFilter) failed(s *stream, err error) filter.Action {
+// failed is the answer to a request at which the plugin has failed; nil: by its policy the request goes on without it.
+func (s *stream) failed(err error) *filter.Reply {
+	f := s.f
 	f.plugin.mistake(err)
 	if s.off.Store(f.open); f.open {
-		return filter.Continue
+		return nil
 	}
-	return s.x.Reply(filter.Reply{
+	return &filter.Reply{
 		Status: http.StatusServiceUnavailable, Details: "wasm_fail_stream", GRPC: telemetry.GRPC(14), Cause: failures.FilterFailed,
 		Why: "the Wasm plugin " + f.plugin.name + " has failed: " + err.Error(),
-	})
+	}
 }
 
 // answered is the reply that a plugin sends in the place of the endpoint.
