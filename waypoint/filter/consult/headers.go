@@ -5,6 +5,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -23,24 +24,8 @@ func Framing(name string) bool {
 // Valid tells whether name and value can be sent as one line: the name is a token of HTTP and no pseudo-header nor host, the value has no
 // line break.
 func Valid(name, value string) bool {
-	if name == "" || name == "host" || strings.ContainsAny(value, "\r\n\x00") {
-		return false
-	}
-	for i := 0; i < len(name); i++ {
-		if !inName[name[i]] {
-			return false
-		}
-	}
-	return true
+	return header.ValidToken(name) && name != "host" && !strings.ContainsAny(value, "\r\n\x00")
 }
-
-// inName are the characters of a token (RFC 9110, 5.6.2).
-var inName = func() (set [256]bool) {
-	for _, c := range []byte("!#$%&'*+-.^_`|~0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ") {
-		set[c] = true
-	}
-	return set
-}()
 
 // Sendable tells whether a header (lower-case) that a service adds may be sent.
 func Sendable(name, value string) bool { return Valid(name, value) && !Framing(name) }
@@ -60,25 +45,6 @@ func Text(h *corev3.HeaderValue) string {
 		return string(h.GetRawValue())
 	}
 	return h.GetValue()
-}
-
-// Lines calls yield with a head's lines as Envoy has them: pseudo-headers first.
-func Lines(h *message.Head, yield func(name, value string)) {
-	status := ""
-	if h.Status != 0 {
-		status = strconv.Itoa(h.Status)
-	}
-	for _, p := range [...][2]string{
-		{":authority", h.Authority}, {":path", h.Path}, {":method", h.Method}, {":scheme", h.Scheme}, {":status", status}, {"upgrade", h.Upgrade}, {"connection", h.Connection},
-	} {
-		if p[1] != "" {
-			yield(p[0], p[1])
-		}
-	}
-	h.Fields.Lines(func(name, value string) bool {
-		yield(name, value)
-		return true
-	})
 }
 
 // SetPseudo sets a pseudo-header, such as ":path". false: this head has none of that name, or it cannot have that value.

@@ -22,10 +22,10 @@ func (f *httpFilter) shows(name string) bool {
 	return (f.all || f.shown.Match(name)) && !f.withheld.Match(name)
 }
 
-// headers are those of a head that the service sees, pseudo-headers among them.
-func (f *httpFilter) headers(h *message.Head) *corev3.HeaderMap {
+// headers are those that the service sees, pseudo-headers among them.
+func (f *httpFilter) headers(h consult.Headers) *corev3.HeaderMap {
 	out := &corev3.HeaderMap{}
-	consult.Lines(h, func(name, value string) {
+	h.Lines(func(name, value string) {
 		if f.shows(name) {
 			out.Headers = append(out.Headers, &corev3.HeaderValue{Key: consult.Clean(name), RawValue: []byte(value)})
 		}
@@ -33,20 +33,9 @@ func (f *httpFilter) headers(h *message.Head) *corev3.HeaderMap {
 	return out
 }
 
-// lines are trailers that the service sees.
-func (f *httpFilter) lines(t *header.Fields) *corev3.HeaderMap {
-	out := &corev3.HeaderMap{}
-	for name, value := range t.Lines {
-		if f.shows(name) {
-			out.Headers = append(out.Headers, &corev3.HeaderValue{Key: consult.Clean(name), RawValue: []byte(value)})
-		}
-	}
-	return out
-}
-
-// change does to a head, or to fields without one, what the service wants: first it removes, then it sets. whole: the service gives the whole message, and may
-// name its method. length: it may say how long the body is. An error means that it wants what cannot be.
-func (f *httpFilter) change(h *message.Head, fields *header.Fields, m *servicev3.HeaderMutation, whole, length bool) error {
+// change does what the service wants: first it removes, then it sets. whole: the service gives the whole message, and may name its method. An error means that it wants
+// what cannot be.
+func (f *httpFilter) change(h consult.Headers, m *servicev3.HeaderMutation, whole bool) error {
 	for _, name := range m.GetRemoveHeaders() {
 		name = strings.ToLower(name)
 		if ok, err := f.may(name, true); err != nil {
@@ -57,9 +46,7 @@ func (f *httpFilter) change(h *message.Head, fields *header.Fields, m *servicev3
 		if !consult.Valid(name, "") {
 			return wrong("Invalid character in remove_headers mutation.")
 		}
-		if !consult.Framing(name) || name == "content-length" && length {
-			fields.DelName(name)
-		}
+		h.Del(name)
 	}
 	for _, o := range m.GetSetHeaders() {
 		if o.GetHeader() == nil {
@@ -76,8 +63,11 @@ func (f *httpFilter) change(h *message.Head, fields *header.Fields, m *servicev3
 				continue
 			}
 		}
-		if err := set(h, fields, name, value, o.GetAppend().GetValue(), length); err != nil { //nolint:staticcheck // Envoy looks at nothing else
-			return err
+		if name == "host" { // in whatever message
+			name = ":authority"
+		}
+		if got := h.Set(name, value, o.GetAppend().GetValue()); got == consult.BadPseudo || got == consult.BadLine { //nolint:staticcheck // Envoy looks at nothing else
+			return wrong("Invalid character in set_headers mutation.")
 		}
 	}
 	return nil
@@ -93,30 +83,6 @@ func (f *httpFilter) may(name string, remove bool) (bool, error) {
 		return false, wrong("Invalid attempt to " + map[bool]string{true: "remove ", false: "modify "}[remove] + name)
 	}
 	return ok, nil
-}
-
-func set(h *message.Head, fields *header.Fields, name, value string, add, length bool) error {
-	if name == "host" {
-		name = ":authority"
-	}
-	if strings.HasPrefix(name, ":") {
-		if h != nil && !consult.SetPseudo(h, name, value) {
-			return wrong("Invalid character in set_headers mutation.")
-		}
-		return nil
-	}
-	if !consult.Valid(name, value) {
-		return wrong("Invalid character in set_headers mutation.")
-	}
-	if consult.Framing(name) && (name != "content-length" || !length) {
-		return nil
-	}
-	if add {
-		fields.Append(name, value)
-	} else {
-		fields.SetName(name, value)
-	}
-	return nil
 }
 
 // changedBody is what the service puts in the place of a body that it was shown, or of a piece of it.

@@ -431,7 +431,7 @@ func (c *conversation) immediate(r *servicev3.ImmediateResponse) *filter.Reply {
 		out.GRPC = telemetry.GRPC(r.GetGrpcStatus().GetStatus())
 	}
 	var h header.Fields
-	if err := c.f.change(nil, &h, r.GetHeaders(), false, false); err != nil {
+	if err := c.f.change(consult.Headers{Fields: &h}, r.GetHeaders(), false); err != nil {
 		c.f.Log.Debug("headers of an external processor's answer", "error", err)
 	}
 	for name, value := range h.Lines {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
@@ -126,7 +127,7 @@ func (f *flow) show(b []byte, err error) (more bool) {
 		_ = err // it shows where the answer is waited for
 	}
 	if tail != nil && f.trailers && !over {
-		_ = c.send(trailersQuestion(c.question(f.s), f.s, &servicev3.HttpTrailers{Trailers: c.f.lines(tail)})) // as above
+		_ = c.send(trailersQuestion(c.question(f.s), f.s, &servicev3.HttpTrailers{Trailers: c.f.headers(consult.Headers{Fields: tail})})) // as above
 	}
 	return err == nil
 }

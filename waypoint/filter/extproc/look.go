@@ -147,7 +147,7 @@ func (c *conversation) askOfHead(s side, h *message.Head, end bool, begin func()
 		return nil, consult.ErrGone
 	}
 	defer c.x.OnGone(nil)
-	q := headQuestion(c.question(s), s, &servicev3.HttpHeaders{Headers: c.f.headers(h), EndOfStream: end})
+	q := headQuestion(c.question(s), s, &servicev3.HttpHeaders{Headers: c.f.headers(consult.Of(h)), EndOfStream: end})
 	if err := c.send(q); err != nil {
 		return nil, c.why(err)
 	}
@@ -205,7 +205,7 @@ func (c *conversation) obeyHead(s side, h *message.Head, a *answer, early *flow)
 	m := r.GetResponse()
 	replaced = m.GetStatus() == servicev3.CommonResponse_CONTINUE_AND_REPLACE
 	length := c.mode[s].body == extprocv3.ProcessingMode_BUFFERED || c.f.keepLength
-	if err := c.f.change(h, &h.Fields, m.GetHeaderMutation(), replaced, length); err != nil {
+	if err := c.f.change(consult.Headers{Head: h, Fields: &h.Fields, Length: length}, m.GetHeaderMutation(), replaced); err != nil {
 		return false, err
 	}
 	c.reroute(s, m)
@@ -274,7 +274,7 @@ func (c *conversation) whole(s side, h *message.Head) (*filter.Reply, error) {
 		err = c.obeyBody(s, h, a, len(body), partial)
 	}
 	if err == nil && trailers != nil && c.mode[s].trailers {
-		if a, err = c.ask(s, trailersQuestion(c.question(s), s, &servicev3.HttpTrailers{Trailers: c.f.lines(trailers)})); err == nil {
+		if a, err = c.ask(s, trailersQuestion(c.question(s), s, &servicev3.HttpTrailers{Trailers: c.f.headers(consult.Headers{Fields: trailers})})); err == nil {
 			err = c.obeyTrailers(s, trailers, a)
 		}
 	}
@@ -320,7 +320,7 @@ func (c *conversation) obeyBody(s side, h *message.Head, a *answer, was int, par
 	c.f.count("stream_msgs_received")
 	c.learn(a)
 	m := r.GetResponse()
-	if err := c.f.change(h, &h.Fields, m.GetHeaderMutation(), false, !partial); err != nil {
+	if err := c.f.change(consult.Headers{Head: h, Fields: &h.Fields, Length: !partial}, m.GetHeaderMutation(), false); err != nil {
 		return err
 	}
 	c.reroute(s, m)
@@ -351,7 +351,7 @@ func (c *conversation) obeyTrailers(s side, t *header.Fields, a *answer) error {
 		return spurious("it is no answer to trailers")
 	}
 	c.f.count("stream_msgs_received")
-	return c.f.change(nil, t, r.GetHeaderMutation(), false, false)
+	return c.f.change(consult.Headers{Fields: t}, r.GetHeaderMutation(), false)
 }
 
 // front puts something in the place of the first bytes of a body.

@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 
@@ -31,7 +32,7 @@ func (c *conversation) observe(s side, h *message.Head) {
 	}
 	p, hasBody := c.mode[s], c.x.HasBody()
 	if p.head {
-		c.mention(headQuestion(c.question(s), s, &servicev3.HttpHeaders{Headers: c.f.headers(h), EndOfStream: !hasBody}))
+		c.mention(headQuestion(c.question(s), s, &servicev3.HttpHeaders{Headers: c.f.headers(consult.Of(h)), EndOfStream: !hasBody}))
 	}
 	if hasBody && (p.body == extprocv3.ProcessingMode_STREAMED || p.trailers) {
 		c.x.PassBody(&observer{c: c, s: s, parts: p})
@@ -80,7 +81,7 @@ func (o *observer) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 		o.c.mention(bodyQuestion(o.c.question(o.s), o.s, &servicev3.HttpBody{Body: bytes.Clone(p), EndOfStream: last}))
 	}
 	if trailers != nil && !last && o.trailers {
-		o.c.mention(trailersQuestion(o.c.question(o.s), o.s, &servicev3.HttpTrailers{Trailers: o.c.f.lines(trailers)}))
+		o.c.mention(trailersQuestion(o.c.question(o.s), o.s, &servicev3.HttpTrailers{Trailers: o.c.f.headers(consult.Headers{Fields: trailers})}))
 	}
 	return p, nil
 }

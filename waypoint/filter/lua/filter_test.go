@@ -104,6 +104,17 @@ func TestGlobalsOutlastAnAnswer(t *testing.T) {
 	}
 }
 
+// The status is a line like the other pseudo-headers.
+func TestStatusByIndex(t *testing.T) {
+	f, _ := build(t, script(got+`function envoy_on_response(h) local x = h:headers(); got(h, x:getNumValues(":status"), x:getAtIndex(":status", 0), (x:getAtIndex(":status", -1))) end`))
+	x := filtertest.New("GET", "/")
+	x.Response = &message.Head{Status: 404}
+	f.Response(x)
+	if v, _ := x.Response.Get("x-got"); v != "1 404 nil" {
+		t.Errorf("%q", v)
+	}
+}
+
 // What a script notes while a body passes is there for the answer and for the log.
 func TestMetadataOfABodyThatPasses(t *testing.T) {
 	f, log := build(t, script(`

@@ -1,12 +1,10 @@
 package lua
 
 import (
-	"strconv"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
 
 	lua "github.com/yuin/gopher-lua"
 )
@@ -18,27 +16,28 @@ type fields struct {
 	request bool           // those of the request, while the call is for its answer
 }
 
-func fieldsOf(l *lua.LState) (head *message.Head, list *header.Fields, f *fields) {
-	if f = valueOf[*fields](l); f.tail != nil {
-		return nil, f.tail, f
+func headersOf(l *lua.LState) consult.Headers {
+	f := valueOf[*fields](l)
+	if f.tail != nil {
+		return consult.Headers{Fields: f.tail}
 	}
-	if head = f.m.call.exchange(l).Request; !f.request {
-		head = f.m.call.head
+	if x := f.m.call.exchange(l); f.request {
+		return consult.Of(x.Request)
 	}
-	return head, &head.Fields, f
+	return consult.Of(f.m.call.head)
 }
 
 // changing is for functions that change headers.
-func changing(l *lua.LState) (head *message.Head, list *header.Fields, f *fields) {
-	head, list, f = fieldsOf(l)
-	if f.tail == nil {
-		f.m.call.unsent(l)
-		f.m.call.changed = true
+func (m *machine) changing(l *lua.LState) consult.Headers {
+	h := headersOf(l)
+	if h.Head != nil {
+		m.call.unsent(l)
+		m.call.changed = true
 	}
-	return head, list, f
+	return h
 }
 
-func headerMethods() map[string]lua.LGFunction {
+func (m *machine) headerMethods() map[string]lua.LGFunction {
 	name := func(l *lua.LState) string { return strings.ToLower(l.CheckString(2)) }
 	push := func(l *lua.LState, v string, ok bool) int {
 		if !ok {
@@ -49,101 +48,53 @@ func headerMethods() map[string]lua.LGFunction {
 	}
 	set := func(l *lua.LState, add bool) int {
 		key, value := name(l), textAt(l, 3)
-		head, list, f := changing(l)
-		f.m.spend(len(key) + len(value) + 64 + list.Len()) // each change looks at all lines
-		switch {
-		case strings.ContainsAny(value, "\r\n\x00"):
+		h := m.changing(l)
+		m.spend(len(key) + len(value) + 64 + h.Fields.Len()) // each change looks at all lines
+		if strings.ContainsAny(value, "\r\n\x00") {
 			l.RaiseError("%q is no value of a header", value)
-		case strings.HasPrefix(key, ":"):
-			setPseudo(l, head, key, value)
-		case key == "host" && head != nil && head.Method != "":
-			head.Authority = value
-		case !consult.Valid(key, value):
+		}
+		switch got := h.Set(key, value, add); {
+		case got == consult.BadPseudo:
+			l.RaiseError("%s cannot be %q here", key, value)
+		case got == consult.BadLine:
 			l.RaiseError("%q is no name of a header", key)
-		case key == "content-length": // scripts set it after the body, which has set it already
-		case consult.Framing(key):
-			f.m.call.f.warn("a Lua script sets a header that belongs to the connection; it goes on without", "header", key)
-		case add:
-			list.Append(key, value)
-		default:
-			list.SetName(key, value)
+		case got == consult.Frames && key != "content-length": // scripts set that after the body, which has set it already
+			m.call.f.warn("a Lua script sets a header that belongs to the connection; it goes on without", "header", key)
 		}
 		return 0
 	}
 	return map[string]lua.LGFunction{
 		"get": func(l *lua.LState) int {
-			head, list, _ := fieldsOf(l)
-			if head != nil {
-				v, ok := joined(head, name(l))
-				return push(l, v, ok)
-			}
-			v, ok := list.Joined(name(l))
+			v, ok := headersOf(l).Joined(name(l))
 			return push(l, v, ok)
 		},
 		"getAtIndex": func(l *lua.LState) int {
-			i := l.CheckInt(3)
-			if i < 0 {
-				return push(l, "", false)
-			}
-			head, list, _ := fieldsOf(l)
-			if head != nil {
-				v, ok := head.Nth(name(l), i)
-				return push(l, v, ok)
-			}
-			v, ok := list.Nth(name(l), i)
+			v, ok := headersOf(l).Get(name(l), l.CheckInt(3))
 			return push(l, v, ok)
 		},
 		"getNumValues": func(l *lua.LState) int {
-			head, list, _ := fieldsOf(l)
-			n, key := 0, name(l)
-			for there := true; there; n++ {
-				if head != nil {
-					_, there = head.Nth(key, n)
-				} else {
-					_, there = list.Nth(key, n)
-				}
+			h, key, n := headersOf(l), name(l), 0
+			for _, there := h.Get(key, 0); there; _, there = h.Get(key, n) {
+				n++
 			}
-			l.Push(lua.LNumber(n - 1))
+			l.Push(lua.LNumber(n))
 			return 1
 		},
 		"add":     func(l *lua.LState) int { return set(l, true) },
 		"replace": func(l *lua.LState) int { return set(l, false) },
 		"remove": func(l *lua.LState) int {
 			key := name(l)
-			if _, list, _ := changing(l); !strings.HasPrefix(key, ":") && !consult.Framing(key) {
-				list.DelName(key)
-			}
+			m.changing(l).Del(key)
 			return 0
 		},
 		"setHttp1ReasonPhrase": nothing, "__pairs": headerPairs,
 	}
 }
 
-// joined is what a script gets of a header: all its lines, with commas.
-func joined(h *message.Head, name string) (string, bool) {
-	if name == ":status" && h.Status != 0 {
-		return strconv.Itoa(h.Status), true
-	}
-	return h.Joined(name)
-}
-
-func setPseudo(l *lua.LState, h *message.Head, name, value string) {
-	if h != nil && !consult.SetPseudo(h, name, value) {
-		l.RaiseError("%s cannot be %q here", name, value)
-	}
-}
-
 // headerPairs goes through a copy: Envoy forbids changes meanwhile, and here they do no harm.
 func headerPairs(l *lua.LState) int {
-	head, list, _ := fieldsOf(l)
 	var all [][2]string
-	if head != nil {
-		consult.Lines(head, func(name, value string) { all = append(all, [2]string{name, value}) })
-	} else {
-		for name, value := range list.Lines {
-			all = append(all, [2]string{name, value})
-		}
-	}
+	headersOf(l).Lines(func(name, value string) { all = append(all, [2]string{name, value}) })
 	l.Push(l.NewFunction(func(l *lua.LState) int {
 		if len(all) == 0 {
 			return 0

@@ -131,8 +131,7 @@ func question(l *lua.LState, headers *lua.LTable) *message.Head {
 // answers is the head of an answer as a table. Of a header that is there twice the last counts, unless all are wanted.
 func answers(l *lua.LState, h *message.Head, duplicates bool) *lua.LTable {
 	t := l.NewTable()
-	status, _ := joined(h, ":status")
-	t.RawSetString(":status", lua.LString(status))
+	t.RawSetString(":status", lua.LString(strconv.Itoa(h.Status)))
 	for name, value := range h.Fields.Lines {
 		one := lua.LValue(lua.LString(value))
 		if before := t.RawGetString(name); duplicates && before != lua.LNil {

@@ -39,7 +39,7 @@ const (
 // methods are those of a class, with __pairs if its objects can be gone through.
 func (m *machine) methods(c class) map[string]lua.LGFunction {
 	return [classCount]func() map[string]lua.LGFunction{
-		handleClass: m.handleMethods, headersClass: headerMethods, bufferClass: m.bufferMethods, infoClass: m.infoMethods, stateClass: m.stateMethods,
+		handleClass: m.handleMethods, headersClass: m.headerMethods, bufferClass: m.bufferMethods, infoClass: m.infoMethods, stateClass: m.stateMethods,
 		connectionClass: m.connectionMethods, connectionInfoClass: m.connectionInfoMethods, sslClass: m.sslMethods, dynamicClass: m.dynamicMethods, tableClass: tableMethods,
 		ruleClass: m.ruleMethods, keyClass: keyMethods, statsClass: m.statsMethods, counterClass: counterMethods, gaugeClass: gaugeMethods, histogramClass: histogramMethods,
 	}[c]()

@@ -9,8 +9,6 @@ import (
 
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/api"
-
-	"github.com/gowaypoint/gowaypoint/telemetry/cel"
 )
 
 // result is what a function of the host returns (proxy_status_t).
@@ -253,15 +251,4 @@ func readPairs(b []byte) (list [][2]string, ok bool) {
 		list = append(list, [2]string{name, value})
 	}
 	return list, true
-}
-
-func writePairs(list [][2]string) []byte {
-	if len(list) == 0 {
-		return nil
-	}
-	all := make([][2][]byte, len(list))
-	for i, p := range list {
-		all[i] = [2][]byte{[]byte(p[0]), []byte(p[1])}
-	}
-	return cel.Pairs(all)
 }

@@ -269,6 +269,13 @@ func BenchmarkPlugin(b *testing.B) {
 
 // A list of pairs is read as it was written, and other bytes are refused or read within their bounds.
 func FuzzPairs(f *testing.F) {
+	writePairs := func(list [][2]string) []byte {
+		var all [][2][]byte
+		for _, p := range list {
+			all = append(all, [2][]byte{[]byte(p[0]), []byte(p[1])})
+		}
+		return cel.Pairs(all)
+	}
 	f.Add(writePairs([][2]string{{"a", "b"}, {"", ""}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		list, ok := readPairs(b)
