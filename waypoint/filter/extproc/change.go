@@ -1,7 +1,6 @@
 package extproc
 
 import (
-	"strconv"
 	"strings"
 
 	"google.golang.org/protobuf/encoding/protojson"
@@ -10,7 +9,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -96,12 +94,6 @@ func changedBody(m *servicev3.BodyMutation) (body []byte, changed bool, _ error)
 		return nil, false, spurious("streamed_response needs FULL_DUPLEX_STREAMED")
 	}
 	return nil, false, nil
-}
-
-// declared is how long the body is by its head's word.
-func declared(f *header.Fields) (int, bool) {
-	n, err := strconv.Atoi(f.Value(header.ContentLength))
-	return n, err == nil
 }
 
 // spaceless is a text as the details of an answer have it.

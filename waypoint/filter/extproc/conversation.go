@@ -1,6 +1,7 @@
 package extproc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -94,15 +95,21 @@ var errOver = errors.New("the request is over")
 
 // close ends the conversation.
 func (c *conversation) close() {
-	c.mu.Lock()
-	c.over = true
-	c.changed.Broadcast()
-	c.mu.Unlock()
+	c.giveUp()
 	if c.told != nil {
 		close(c.told) // what it has not heard yet it still hears
 		return
 	}
 	c.farewell()
+}
+
+// giveUp ends all asking, and tells whether it had ended before.
+func (c *conversation) giveUp() (was bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	was, c.over = c.over, true
+	c.changed.Broadcast()
+	return was
 }
 
 // farewell tells the service that nothing more comes, and gives it a moment to end its side.
@@ -143,7 +150,6 @@ func (c *conversation) send(q *question) error {
 		return errOver
 	}
 	c.f.count("stream_msgs_sent")
-	c.note(q)
 	if c.stream != nil {
 		c.first = nil
 		return c.stream.Send(q)
@@ -166,24 +172,8 @@ func (c *conversation) send(q *question) error {
 	return nil
 }
 
-// note notes which message the service is shown something of.
-func (c *conversation) note(q *question) {
-	s := ofAnswer
-	switch q.GetRequest().(type) {
-	case *servicev3.ProcessingRequest_RequestHeaders, *servicev3.ProcessingRequest_RequestBody, *servicev3.ProcessingRequest_RequestTrailers:
-		s = ofRequest
-	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.asked[s] = true
-}
-
 func (c *conversation) open(q *question) (*rpc.Stream, error) {
-	return c.service.Open(c.ctx, c.f.Clusters, method, q, func(h *message.Head) {
-		for name, value := range c.trace.Lines {
-			h.Fields.Append(name, value)
-		}
-	})
+	return c.service.Open(c.ctx, c.f.Clusters, method, q, func(h *message.Head) { h.Fields.CopyFrom(&c.trace) })
 }
 
 // listen takes what the service says until its stream ends.
@@ -234,11 +224,7 @@ func (c *conversation) end(err error) {
 
 // bodySize is how much of a body there is in an answer.
 func bodySize(a *answer) int {
-	b := a.GetRequestBody()
-	if b == nil {
-		b = a.GetResponseBody()
-	}
-	m := b.GetResponse().GetBodyMutation()
+	m := cmp.Or(a.GetRequestBody(), a.GetResponseBody()).GetResponse().GetBodyMutation()
 	return len(m.GetBody()) + len(m.GetStreamedResponse().GetBody())
 }
 
@@ -262,7 +248,6 @@ func (c *conversation) hear(a *answer) {
 	switch a.GetResponse().(type) {
 	case *servicev3.ProcessingResponse_ResponseHeaders, *servicev3.ProcessingResponse_ResponseBody, *servicev3.ProcessingResponse_ResponseTrailers:
 		s = ofAnswer
-	case *servicev3.ProcessingResponse_RequestHeaders, *servicev3.ProcessingResponse_RequestBody, *servicev3.ProcessingResponse_RequestTrailers:
 	}
 	if !c.asked[s] || a.GetResponse() == nil && c.waiting[s] == nil { // whoever waits finds that it makes no sense
 		s = 1 - s
@@ -360,30 +345,16 @@ func (e wrong) Error() string    { return string(e) }
 // settle says what becomes of the message after an error: an answer for the client, or none, and then it goes on without the service. given: the service has
 // some of the body that nobody else has.
 func (c *conversation) settle(err error, given bool) *filter.Reply {
-	r := c.verdict(err, given)
-	if r != nil {
+	if says, ok := errors.AsType[final](err); ok {
 		c.f.count("immediate_responses_sent")
-	}
-	return r
-}
-
-func (c *conversation) verdict(err error, given bool) *filter.Reply {
-	var says final
-	if errors.As(err, &says) {
 		return c.immediate(says.ImmediateResponse)
 	}
-	c.mu.Lock()
-	was := c.over
-	c.over = true
-	c.changed.Broadcast()
-	c.mu.Unlock()
-	if err == io.EOF && !given || was && !given { // it has seen enough
+	if was := c.giveUp(); (err == io.EOF || was) && !given { // it has seen enough
 		return nil
 	}
-	var bad wrong
-	var odd spurious
-	isWrong := errors.As(err, &bad)
-	if errors.As(err, &odd) {
+	_, isWrong := errors.AsType[wrong](err)
+	_, odd := errors.AsType[spurious](err)
+	if odd {
 		c.f.count("spurious_msgs_received")
 	} else if isWrong {
 		c.f.count("stream_msgs_received")
@@ -396,12 +367,13 @@ func (c *conversation) verdict(err error, given bool) *filter.Reply {
 		c.f.count("failure_mode_allowed")
 		return nil
 	}
+	c.f.count("immediate_responses_sent")
 	r := &filter.Reply{Status: c.f.errorStatus, Cause: failures.FilterFailed, Why: "the external processor " + c.target() + " failed: " + err.Error()}
 	var said *rpc.StatusError
 	switch {
 	case errors.Is(err, errLate):
 		r.Status, r.Details = 504, "ext_proc_error_per-message_timeout_exceeded"
-	case isWrong, odd != "":
+	case isWrong, odd:
 		r.Details = spaceless(err.Error())
 	case errors.As(err, &said):
 		r.Details = spaceless(fmt.Sprintf("ext_proc_error_gRPC_error_%d{%s}", said.Code, said.Message))

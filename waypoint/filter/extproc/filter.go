@@ -334,15 +334,11 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	c := f.begin(s, x)
-	switch reply, err := c.look(ofRequest, x.Request); {
-	case errors.Is(err, consult.ErrGone):
-		return filter.Abandon
-	case reply != nil:
-		return x.Reply(*reply)
-	case !c.done():
+	action := c.look(ofRequest, x.Request)
+	if action == filter.Continue && !c.done() {
 		f.Services.Note("the external processor", c.target(), false, nil)
 	}
-	return filter.Continue
+	return action
 }
 
 func (f *httpFilter) begin(s *settings, x *filter.Exchange) *conversation {
@@ -362,11 +358,7 @@ func (f *httpFilter) ResponseAlone(x *filter.Exchange) {
 
 // Response shows it the answer.
 func (f *httpFilter) Response(x *filter.Exchange) {
-	c, ok := x.Local(f).(*conversation)
-	if !ok || c.done() {
-		return
-	}
-	if reply, _ := c.look(ofAnswer, x.Response); reply != nil { // of a client that has gone nobody needs to hear
-		x.Reply(*reply)
+	if c, ok := x.Local(f).(*conversation); ok && !c.done() {
+		c.look(ofAnswer, x.Response)
 	}
 }

@@ -7,11 +7,9 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
-	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
 )
 
 // flow is a streamed body on its way: feed reads it and shows it to the service, and whoever sends the message on reads what the service makes of it.
@@ -123,11 +121,10 @@ func (f *flow) show(b []byte, err error) (more bool) {
 	c.changed.Broadcast()
 	c.mu.Unlock()
 	if sends {
-		err := c.send(bodyQuestion(c.question(f.s), f.s, &servicev3.HttpBody{Body: bytes.Clone(b), EndOfStream: last}))
-		_ = err // it shows where the answer is waited for
+		_ = c.send(c.ofBody(f.s, bytes.Clone(b), last)) // it shows where the answer is waited for
 	}
 	if tail != nil && f.trailers && !over {
-		_ = c.send(trailersQuestion(c.question(f.s), f.s, &servicev3.HttpTrailers{Trailers: c.f.headers(consult.Headers{Fields: tail})})) // as above
+		_ = c.send(c.ofTrailers(f.s, tail)) // as above
 	}
 	return err == nil
 }
@@ -172,15 +169,10 @@ func (f *flow) next() error {
 	c.mu.Unlock()
 	b := p.bytes
 	if p.shown && !over {
-		a, err := c.next(f.s, max(f.limit()-time.Since(p.at), time.Nanosecond))
-		if err == nil {
-			b, err = f.obey(a, b)
-		}
-		if err != nil {
-			if err = f.fail(err); err != nil {
-				return err
-			}
-			b = p.bytes
+		if out, err := f.obey(p); err == nil {
+			b = out
+		} else if err = f.fail(err); err != nil {
+			return err
 		}
 	}
 	c.mu.Lock()
@@ -193,21 +185,19 @@ func (f *flow) next() error {
 	return nil
 }
 
-func (f *flow) limit() time.Duration { return f.c.f.timeout }
-
-// obey does what the service says of a piece.
-func (f *flow) obey(a *answer, b []byte) ([]byte, error) {
-	r := a.GetRequestBody()
-	if f.s == ofAnswer {
-		r = a.GetResponseBody()
+// obey waits for what the service says of a piece, and returns what goes on in its place.
+func (f *flow) obey(p piece) ([]byte, error) {
+	a, err := f.c.next(f.s, max(f.c.f.timeout-time.Since(p.at), time.Nanosecond))
+	if err != nil {
+		return nil, err
 	}
-	if r == nil {
-		return nil, spurious("it is no answer to a body")
+	r, err := expect(f.c, f.s, "a body", a.GetRequestBody(), a.GetResponseBody())
+	if err != nil {
+		return nil, err
 	}
-	f.c.f.count("stream_msgs_received")
 	out, changed, err := changedBody(r.GetResponse().GetBodyMutation())
 	if err != nil || !changed {
-		return b, err
+		return p.bytes, err
 	}
 	return out, nil
 }
@@ -218,7 +208,7 @@ func (f *flow) end() error {
 	if f.tail == nil || !f.trailers || f.c.done() {
 		return nil
 	}
-	a, err := f.c.next(f.s, f.limit())
+	a, err := f.c.next(f.s, f.c.f.timeout)
 	if err == nil {
 		err = f.c.obeyTrailers(f.s, f.tail, a)
 	}

@@ -1,10 +1,12 @@
 package extproc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
 	"slices"
+	"strconv"
 	"time"
 
 	"google.golang.org/protobuf/types/known/structpb"
@@ -23,16 +25,11 @@ import (
 // maxBuffered is how long a body may be that the service sees in one piece: what Envoy buffers by default.
 const maxBuffered = 1 << 20
 
-// look shows the service a message, as far as its mode says, and does what it wants. A reply is for the client, in the place of the message. The error is
-// consult.ErrGone: nobody waits for either.
-func (c *conversation) look(s side, h *message.Head) (*filter.Reply, error) {
+// look shows the service a message, as far as its mode says, and does what it wants.
+func (c *conversation) look(s side, h *message.Head) filter.Action {
 	c.describe(s)
 	if c.f.observes {
-		if reply := c.unheard(); reply != nil {
-			return reply, nil
-		}
-		c.observe(s, h)
-		return nil, nil
+		return c.observe(s, h)
 	}
 	hasBody := c.x.HasBody()
 	if p := c.mode[s]; h.Upgrade != "" && !p.streamed() {
@@ -46,25 +43,17 @@ func (c *conversation) look(s side, h *message.Head) (*filter.Reply, error) {
 				early = c.flow(s)
 			}
 		}
-		a, err := c.askOfHead(s, h, !hasBody, begin)
-		if errors.Is(err, consult.ErrGone) {
-			return nil, consult.ErrGone
-		}
+		a, err := c.ask(s, c.ofHead(s, h, !hasBody), begin)
 		replaced := false
 		if err == nil {
 			replaced, err = c.obeyHead(s, h, a, early)
 		}
-		if err != nil {
-			if reply := c.settle(err, early != nil && early.lost()); reply != nil {
-				return reply, nil
-			}
-		}
-		if replaced {
-			return nil, nil
+		if action := c.after(err, early != nil && early.lost()); action != filter.Continue || replaced {
+			return action
 		}
 	}
 	if !hasBody || c.done() && early == nil {
-		return nil, nil
+		return filter.Continue
 	}
 	if p.body != extprocv3.ProcessingMode_NONE && !c.f.keepLength && (p.body != extprocv3.ProcessingMode_BUFFERED || !p.head) {
 		h.Fields.Del(header.ContentLength) // the service may change how long the body is
@@ -73,12 +62,24 @@ func (c *conversation) look(s side, h *message.Head) (*filter.Reply, error) {
 	case early != nil:
 		c.x.GiveBody(early)
 	case p.streamed(), p.body == extprocv3.ProcessingMode_NONE && p.trailers:
-		f := c.flow(s)
-		c.x.GiveBody(f)
+		c.x.GiveBody(c.flow(s))
 	case p.body != extprocv3.ProcessingMode_NONE:
 		return c.whole(s, h)
 	}
-	return nil, nil
+	return filter.Continue
+}
+
+// after says what becomes of the message when the request's goroutine has asked about a part of it. given is that of settle.
+func (c *conversation) after(err error, given bool) filter.Action {
+	if errors.Is(err, consult.ErrGone) {
+		return filter.Abandon
+	}
+	if err != nil {
+		if r := c.settle(err, given); r != nil {
+			return c.x.Reply(*r)
+		}
+	}
+	return filter.Continue
 }
 
 // describe notes what the service is told beside the message: the goroutines of bodies cannot look at the request.
@@ -99,38 +100,53 @@ func (c *conversation) describe(s side) {
 	c.facts[s] = c.attributes[s].of(c.x.Record, c.x.Response)
 }
 
-// question begins a question about a message. The first one has the attributes.
+// question begins a question about a message, and notes that the service is shown something of it. The first one has the attributes.
 func (c *conversation) question(s side) *question {
 	q := &question{MetadataContext: c.context[s], Attributes: c.facts[s], ObservabilityMode: c.f.observes}
 	c.facts[s] = nil
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.asked[s] = true
 	return q
 }
 
-func headQuestion(q *question, s side, h *servicev3.HttpHeaders) *question {
+func (c *conversation) ofHead(s side, h *message.Head, end bool) *question {
+	q, part := c.question(s), &servicev3.HttpHeaders{Headers: c.f.headers(consult.Of(h)), EndOfStream: end}
 	if s == ofRequest {
-		q.Request = &servicev3.ProcessingRequest_RequestHeaders{RequestHeaders: h}
+		q.Request = &servicev3.ProcessingRequest_RequestHeaders{RequestHeaders: part}
 	} else {
-		q.Request = &servicev3.ProcessingRequest_ResponseHeaders{ResponseHeaders: h}
+		q.Request = &servicev3.ProcessingRequest_ResponseHeaders{ResponseHeaders: part}
 	}
 	return q
 }
 
-func bodyQuestion(q *question, s side, b *servicev3.HttpBody) *question {
+func (c *conversation) ofBody(s side, b []byte, end bool) *question {
+	q, part := c.question(s), &servicev3.HttpBody{Body: b, EndOfStream: end}
 	if s == ofRequest {
-		q.Request = &servicev3.ProcessingRequest_RequestBody{RequestBody: b}
+		q.Request = &servicev3.ProcessingRequest_RequestBody{RequestBody: part}
 	} else {
-		q.Request = &servicev3.ProcessingRequest_ResponseBody{ResponseBody: b}
+		q.Request = &servicev3.ProcessingRequest_ResponseBody{ResponseBody: part}
 	}
 	return q
 }
 
-func trailersQuestion(q *question, s side, t *servicev3.HttpTrailers) *question {
+func (c *conversation) ofTrailers(s side, t *header.Fields) *question {
+	q, part := c.question(s), &servicev3.HttpTrailers{Trailers: c.f.headers(consult.Headers{Fields: t})}
 	if s == ofRequest {
-		q.Request = &servicev3.ProcessingRequest_RequestTrailers{RequestTrailers: t}
+		q.Request = &servicev3.ProcessingRequest_RequestTrailers{RequestTrailers: part}
 	} else {
-		q.Request = &servicev3.ProcessingRequest_ResponseTrailers{ResponseTrailers: t}
+		q.Request = &servicev3.ProcessingRequest_ResponseTrailers{ResponseTrailers: part}
 	}
 	return q
+}
+
+// expect returns the part of an answer that is waited for: of the two, the one about that message. what names it.
+func expect[T any](c *conversation, s side, what string, parts ...*T) (*T, error) {
+	if parts[s] == nil {
+		return nil, spurious("it is no answer to " + what)
+	}
+	c.f.count("stream_msgs_received")
+	return parts[s], nil
 }
 
 // limit is how long the service may take to answer.
@@ -141,18 +157,20 @@ func (c *conversation) limit(s side) time.Duration {
 	return max(c.f.timeout, time.Nanosecond)
 }
 
-// askOfHead shows the head, and waits for the answer to it. begin is called in between.
-func (c *conversation) askOfHead(s side, h *message.Head, end bool, begin func()) (*answer, error) {
+// ask asks on the request's goroutine, and waits for the answer. begin is for a head, and is called in between; nil: it is about something else.
+func (c *conversation) ask(s side, q *question, begin func()) (*answer, error) {
 	if !c.x.OnGone(c.leave) {
 		return nil, consult.ErrGone
 	}
 	defer c.x.OnGone(nil)
-	q := headQuestion(c.question(s), s, &servicev3.HttpHeaders{Headers: c.f.headers(consult.Of(h)), EndOfStream: end})
 	if err := c.send(q); err != nil {
 		return nil, c.why(err)
 	}
-	begin()
+	if begin == nil {
+		return c.next(s, c.limit(s))
+	}
 	for {
+		begin()
 		a, err := c.next(s, c.limit(s))
 		if err != nil || a.GetResponse() != nil || a.GetModeOverride() == nil || s != ofRequest {
 			return a, err
@@ -161,7 +179,6 @@ func (c *conversation) askOfHead(s side, h *message.Head, end bool, begin func()
 		if was := c.mode[s].duplex(); !c.changeMode(a.GetModeOverride()) || was || !c.mode[s].duplex() {
 			return nil, spurious("a mode alone can only change the request's body to FULL_DUPLEX_STREAMED")
 		}
-		begin()
 	}
 }
 
@@ -169,13 +186,7 @@ func (c *conversation) askOfHead(s side, h *message.Head, end bool, begin func()
 func (c *conversation) why(err error) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.ctx.Err() != nil {
-		return context.Cause(c.ctx)
-	}
-	if c.err != nil {
-		return c.err
-	}
-	return err
+	return cmp.Or(context.Cause(c.ctx), c.err, err)
 }
 
 // changeMode does as the service asks, if it may.
@@ -193,14 +204,10 @@ func (c *conversation) changeMode(m *extprocv3.ProcessingMode) bool {
 
 // obeyHead does what the service says of a head. replaced: it has given the whole message, and sees nothing more of it.
 func (c *conversation) obeyHead(s side, h *message.Head, a *answer, early *flow) (replaced bool, _ error) {
-	r := a.GetRequestHeaders()
-	if s == ofAnswer {
-		r = a.GetResponseHeaders()
+	r, err := expect(c, s, "a head", a.GetRequestHeaders(), a.GetResponseHeaders())
+	if err != nil {
+		return false, err
 	}
-	if r == nil {
-		return false, spurious("it is no answer to a head")
-	}
-	c.f.count("stream_msgs_received")
 	c.learn(a)
 	m := r.GetResponse()
 	replaced = m.GetStatus() == servicev3.CommonResponse_CONTINUE_AND_REPLACE
@@ -253,7 +260,7 @@ func (c *conversation) reroute(s side, m *servicev3.CommonResponse) {
 }
 
 // whole shows the service the body in one piece, or its beginning if it may be longer than that.
-func (c *conversation) whole(s side, h *message.Head) (*filter.Reply, error) {
+func (c *conversation) whole(s side, h *message.Head) filter.Action {
 	partial := c.mode[s].body == extprocv3.ProcessingMode_BUFFERED_PARTIAL
 	limit := maxBuffered
 	if !partial {
@@ -261,63 +268,35 @@ func (c *conversation) whole(s side, h *message.Head) (*filter.Reply, error) {
 	}
 	body, complete, err := c.x.ReadBody(limit)
 	switch {
-	case err != nil && s == ofRequest:
-		return nil, consult.ErrGone
-	case err != nil:
-		return nil, nil //nolint:nilerr // the exchange knows that the answer has broken off
+	case err != nil: // the exchange knows that the message has broken off
+		return filter.Abandon
+	case len(body) > maxBuffered && s == ofRequest:
+		return c.x.Reply(consult.TooLong("its " + tooLong))
 	case len(body) > maxBuffered:
-		return tooLong(s), nil
+		return c.x.Reply(filter.Reply{Status: http.StatusInternalServerError, Body: "Internal Server Error", Details: "response_payload_too_large", Cause: failures.FilterFailed,
+			Why: "the answer's " + tooLong})
 	}
 	trailers := c.x.Trailer()
-	a, err := c.ask(s, bodyQuestion(c.question(s), s, &servicev3.HttpBody{Body: body, EndOfStream: complete && trailers == nil}))
+	a, err := c.ask(s, c.ofBody(s, body, complete && trailers == nil), nil)
 	if err == nil {
 		err = c.obeyBody(s, h, a, len(body), partial)
 	}
 	if err == nil && trailers != nil && c.mode[s].trailers {
-		if a, err = c.ask(s, trailersQuestion(c.question(s), s, &servicev3.HttpTrailers{Trailers: c.f.headers(consult.Headers{Fields: trailers})})); err == nil {
+		if a, err = c.ask(s, c.ofTrailers(s, trailers), nil); err == nil {
 			err = c.obeyTrailers(s, trailers, a)
 		}
 	}
-	switch {
-	case errors.Is(err, consult.ErrGone):
-		return nil, consult.ErrGone
-	case err != nil:
-		return c.settle(err, false), nil
-	}
-	return nil, nil
+	return c.after(err, false)
 }
 
-func tooLong(s side) *filter.Reply {
-	if s == ofRequest {
-		r := consult.TooLong("its body is longer than the 1 MiB that an external processor can be shown in one piece")
-		return &r
-	}
-	return &filter.Reply{Status: http.StatusInternalServerError, Body: "Internal Server Error", Details: "response_payload_too_large", Cause: failures.FilterFailed,
-		Why: "the answer's body is longer than the 1 MiB that an external processor can be shown in one piece"}
-}
-
-// ask asks on the request's goroutine.
-func (c *conversation) ask(s side, q *question) (*answer, error) {
-	if !c.x.OnGone(c.leave) {
-		return nil, consult.ErrGone
-	}
-	defer c.x.OnGone(nil)
-	if err := c.send(q); err != nil {
-		return nil, c.why(err)
-	}
-	return c.next(s, c.limit(s))
-}
+const tooLong = "body is longer than the 1 MiB that an external processor can be shown in one piece"
 
 // obeyBody does what the service says of the body, or of its first part, which was that long.
 func (c *conversation) obeyBody(s side, h *message.Head, a *answer, was int, partial bool) error {
-	r := a.GetRequestBody()
-	if s == ofAnswer {
-		r = a.GetResponseBody()
+	r, err := expect(c, s, "a body", a.GetRequestBody(), a.GetResponseBody())
+	if err != nil {
+		return err
 	}
-	if r == nil {
-		return spurious("it is no answer to a body")
-	}
-	c.f.count("stream_msgs_received")
 	c.learn(a)
 	m := r.GetResponse()
 	if err := c.f.change(consult.Headers{Head: h, Fields: &h.Fields, Length: !partial}, m.GetHeaderMutation(), false); err != nil {
@@ -328,7 +307,7 @@ func (c *conversation) obeyBody(s side, h *message.Head, a *answer, was int, par
 	if err != nil {
 		return err
 	}
-	if n, ok := declared(&h.Fields); ok && !partial && (changed && n != len(body) || !changed && n != was) {
+	if n, err := strconv.Atoi(h.Fields.Value(header.ContentLength)); err == nil && !partial && (changed && n != len(body) || !changed && n != was) {
 		return wrong("mismatch between content length and the length of the mutated body")
 	}
 	switch {
@@ -343,14 +322,10 @@ func (c *conversation) obeyBody(s side, h *message.Head, a *answer, was int, par
 }
 
 func (c *conversation) obeyTrailers(s side, t *header.Fields, a *answer) error {
-	r := a.GetRequestTrailers()
-	if s == ofAnswer {
-		r = a.GetResponseTrailers()
+	r, err := expect(c, s, "trailers", a.GetRequestTrailers(), a.GetResponseTrailers())
+	if err != nil {
+		return err
 	}
-	if r == nil {
-		return spurious("it is no answer to trailers")
-	}
-	c.f.count("stream_msgs_received")
 	return c.f.change(consult.Headers{Fields: t}, r.GetHeaderMutation(), false)
 }
 

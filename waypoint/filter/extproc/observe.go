@@ -6,19 +6,22 @@ import (
 	"io"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
-	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
 )
 
 // maxBehind is how many messages a service that only listens may be behind. One that is slower loses the rest: nobody waits for it.
 const maxBehind = 64
 
 // observe tells a service that only listens (observability_mode) of a message, and lets it go on.
-func (c *conversation) observe(s side, h *message.Head) {
+func (c *conversation) observe(s side, h *message.Head) filter.Action {
+	if err := c.unheard(); err != nil && err != io.EOF && !c.failOpen {
+		if action := c.after(err, false); action != filter.Continue {
+			return action
+		}
+	}
 	if c.told == nil {
 		c.told = make(chan *question, maxBehind)
 		go func(told <-chan *question) {
@@ -32,26 +35,23 @@ func (c *conversation) observe(s side, h *message.Head) {
 	}
 	p, hasBody := c.mode[s], c.x.HasBody()
 	if p.head {
-		c.mention(headQuestion(c.question(s), s, &servicev3.HttpHeaders{Headers: c.f.headers(consult.Of(h)), EndOfStream: !hasBody}))
+		c.mention(c.ofHead(s, h, !hasBody))
 	}
 	if hasBody && (p.body == extprocv3.ProcessingMode_STREAMED || p.trailers) {
 		c.x.PassBody(&observer{c: c, s: s, parts: p})
 	}
+	return filter.Continue
 }
 
-// unheard is the answer to a request of which the service cannot be told, as far as that is known by now: nobody waits to find out. nil: the request goes on.
-func (c *conversation) unheard() *filter.Reply {
+// unheard is why the service cannot be told of a request, as far as that is known by now: nobody waits to find out.
+func (c *conversation) unheard() error {
 	c.mu.Lock()
-	err := c.err
-	c.mu.Unlock()
+	defer c.mu.Unlock()
 	byAddress := c.service != nil && c.service.Direct != nil
-	if err == nil && (c.f.Clusters == nil || !byAddress && c.f.Clusters.Get(c.target()) == nil) {
-		err = errors.New("there is no such cluster")
+	if c.err == nil && (c.f.Clusters == nil || !byAddress && c.f.Clusters.Get(c.target()) == nil) {
+		return errors.New("there is no such cluster")
 	}
-	if err == nil || err == io.EOF || c.failOpen {
-		return nil
-	}
-	return c.settle(err, false)
+	return c.err
 }
 
 // mention passes something on to the service, unless that is too far behind.
@@ -78,10 +78,10 @@ type observer struct {
 func (o *observer) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 	last := trailers != nil && trailers.Len() == 0
 	if o.body == extprocv3.ProcessingMode_STREAMED && (len(p) > 0 || last) {
-		o.c.mention(bodyQuestion(o.c.question(o.s), o.s, &servicev3.HttpBody{Body: bytes.Clone(p), EndOfStream: last}))
+		o.c.mention(o.c.ofBody(o.s, bytes.Clone(p), last))
 	}
 	if trailers != nil && !last && o.trailers {
-		o.c.mention(trailersQuestion(o.c.question(o.s), o.s, &servicev3.HttpTrailers{Trailers: o.c.f.headers(consult.Headers{Fields: trailers})}))
+		o.c.mention(o.c.ofTrailers(o.s, trailers))
 	}
 	return p, nil
 }

@@ -21,12 +21,9 @@ func (c *conversation) post(q *question) error {
 	ctx, cancel := context.WithTimeout(c.ctx, max(c.f.timeout, 1))
 	defer cancel()
 	h := &message.Head{Method: http.MethodPost, Scheme: "http", Authority: c.overHTTP.Authority, Path: c.overHTTP.Path}
+	h.Fields.CopyFrom(&c.trace)
 	h.Fields.AppendID(header.ContentType, "application/json")
-	for name, value := range c.trace.Lines {
-		h.Fields.Append(name, value)
-	}
 	c.f.count("stream_msgs_sent")
-	c.note(q)
 	head, text, err := rpc.Do(ctx, c.f.Clusters, c.overHTTP.Cluster, h, body)
 	if err == nil && head.Status != http.StatusOK {
 		err = fmt.Errorf("cluster %q: HTTP status %d", c.overHTTP.Cluster, head.Status)
