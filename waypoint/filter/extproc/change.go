@@ -17,7 +17,7 @@ import (
 
 // shows tells whether the service gets to see a header.
 func (f *httpFilter) shows(name string) bool {
-	return (f.all || f.shown.Match(name)) && !f.withheld.Match(name)
+	return (f.shown.Empty() || f.shown.Match(name)) && !f.withheld.Match(name)
 }
 
 // headers are those that the service sees, pseudo-headers among them.
@@ -112,25 +112,20 @@ type attributes map[string]*cel.Program
 // namespace is where the service finds them, whatever the filter is called.
 const namespace = "envoy.filters.http.ext_proc"
 
-func newAttributes(env *cel.Env, list []string) (attributes, error) {
-	a := attributes{}
-	for _, text := range list {
-		p, err := env.Compile(text)
-		if err != nil {
-			return nil, err
-		}
-		a[text] = p
-	}
-	return a, nil
-}
-
-func (a attributes) notes() (notes []string) {
-	for text, p := range a {
-		if len(p.Unavailable()) > 0 {
-			notes = append(notes, "attribute "+text+" has no value here")
+// newAttributes compiles those of both sides.
+func newAttributes(env *cel.Env, lists ...[]string) (both [2]attributes, notes []string, err error) {
+	for s, list := range lists {
+		both[s] = attributes{}
+		for _, text := range list {
+			if both[s][text], err = env.Compile(text); err != nil {
+				return both, nil, err
+			}
+			if len(both[s][text].Unavailable()) > 0 {
+				notes = append(notes, "attribute "+text+" has no value here")
+			}
 		}
 	}
-	return notes
+	return both, notes, nil
 }
 
 // of evaluates them. answer is the answer's head, which the record does not have yet; nil: there is none.

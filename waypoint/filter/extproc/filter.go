@@ -31,6 +31,7 @@
 package extproc
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -113,7 +114,6 @@ type httpFilter struct {
 
 	rules           *consult.Rules
 	shown, withheld route.Names // forward_rules
-	all             bool        // there is no list of headers that the service is shown
 
 	count func(what string)
 }
@@ -187,26 +187,18 @@ func (f *httpFilter) compileService(c *extprocv3.ExternalProcessor) (err error) 
 }
 
 func (f *httpFilter) compileRest(base string, c *extprocv3.ExternalProcessor) (err error) {
-	rules := c.GetMutationRules()
-	if rules == nil {
-		rules = &rulesv3.HeaderMutationRules{} // Envoy's defaults, not everything
-	}
-	if f.rules, err = consult.NewRules(rules); err != nil {
+	if f.rules, err = consult.NewRules(cmp.Or(c.GetMutationRules(), &rulesv3.HeaderMutationRules{})); err != nil { // none: Envoy's defaults, not everything
 		return fmt.Errorf("mutation_rules.%w", err)
 	}
 	forward := c.GetForwardRules()
-	f.all = len(forward.GetAllowedHeaders().GetPatterns()) == 0
 	if f.shown, err = route.CompileNames(forward.GetAllowedHeaders()); err != nil {
 		return fmt.Errorf("forward_rules.allowed_headers.%w", err)
 	}
 	if f.withheld, err = route.CompileNames(forward.GetDisallowedHeaders()); err != nil {
 		return fmt.Errorf("forward_rules.disallowed_headers.%w", err)
 	}
-	for s, list := range [...][]string{c.GetRequestAttributes(), c.GetResponseAttributes()} {
-		if f.attributes[s], err = newAttributes(f.CEL, list); err != nil {
-			return err
-		}
-		f.notes = append(f.notes, f.attributes[s].notes()...)
+	if f.attributes, f.notes, err = newAttributes(f.CEL, c.GetRequestAttributes(), c.GetResponseAttributes()); err != nil {
+		return err
 	}
 	base += "ext_proc."
 	if c.GetStatPrefix() != "" {
@@ -216,60 +208,33 @@ func (f *httpFilter) compileRest(base string, c *extprocv3.ExternalProcessor) (e
 	return nil
 }
 
-// perRoute is an ExtProcPerRoute: what it overrules is set.
+// perRoute is an ExtProcPerRoute.
 type perRoute struct {
-	disabled   bool
-	mode       *mode
-	service    *rpc.Service
-	initial    []string
-	failOpen   *bool
-	tell, take *[]string
-	attributes [2]*attributes
+	over     *extprocv3.ExtProcOverrides
+	disabled bool
+	initial  []string
+	// compiled are those of the overrides that cannot be used as they are.
+	compiled settings
 }
 
-func compileRoute(c *extprocv3.ExtProcPerRoute, o Options) (any, error) {
-	r := &perRoute{disabled: c.GetDisabled()}
-	over := c.GetOverrides()
-	if over.GetProcessingRequestModifier() != nil {
+func compileRoute(c *extprocv3.ExtProcPerRoute, o Options) (_ any, err error) {
+	r := &perRoute{over: c.GetOverrides(), disabled: c.GetDisabled()}
+	if r.over.GetProcessingRequestModifier() != nil {
 		return nil, errors.New("overrides.processing_request_modifier: not supported; the service would decide by something else")
 	}
-	if m := over.GetProcessingMode(); m != nil {
-		m, err := newMode(m)
-		if err != nil {
-			return nil, fmt.Errorf("overrides.processing_mode.%w", err)
-		}
-		r.mode = &m
+	if r.compiled.mode, err = newMode(r.over.GetProcessingMode()); err != nil {
+		return nil, fmt.Errorf("overrides.processing_mode.%w", err)
 	}
-	if s := over.GetGrpcService(); s != nil {
-		var err error
-		if r.service, err = rpc.NewService(s); err != nil {
+	if s := r.over.GetGrpcService(); s != nil {
+		if r.compiled.service, err = rpc.NewService(s); err != nil {
 			return nil, fmt.Errorf("overrides.grpc_service.%w", err)
 		}
 	}
-	for _, h := range over.GetGrpcInitialMetadata() {
+	for _, h := range r.over.GetGrpcInitialMetadata() {
 		r.initial = append(r.initial, h.GetKey(), consult.Text(h))
 	}
-	if a := over.GetFailureModeAllow(); a != nil {
-		allow := a.GetValue()
-		r.failOpen = &allow
-	}
-	if n := over.GetMetadataOptions().GetForwardingNamespaces(); n != nil {
-		r.tell = &n.Untyped
-	}
-	if n := over.GetMetadataOptions().GetReceivingNamespaces(); n != nil {
-		r.take = &n.Untyped
-	}
-	for s, list := range [...][]string{over.GetRequestAttributes(), over.GetResponseAttributes()} {
-		if len(list) == 0 {
-			continue
-		}
-		a, err := newAttributes(o.CEL, list)
-		if err != nil {
-			return nil, err
-		}
-		r.attributes[s] = &a
-	}
-	return r, nil
+	r.compiled.attributes, _, err = newAttributes(o.CEL, r.over.GetRequestAttributes(), r.over.GetResponseAttributes())
+	return r, err
 }
 
 // of returns what holds for a request; nil: its route has switched the filter off.
@@ -302,24 +267,22 @@ func (f *httpFilter) of(x *filter.Exchange) *settings {
 }
 
 func (r *perRoute) overrule(s *settings) {
-	if r.mode != nil {
-		s.mode = *r.mode
+	if r.over.GetProcessingMode() != nil {
+		s.mode = r.compiled.mode
 	}
-	if r.service != nil {
-		s.service = r.service
+	s.service = cmp.Or(r.compiled.service, s.service)
+	if a := r.over.GetFailureModeAllow(); a != nil {
+		s.failOpen = a.GetValue()
 	}
-	if r.failOpen != nil {
-		s.failOpen = *r.failOpen
+	if n := r.over.GetMetadataOptions().GetForwardingNamespaces(); n != nil {
+		s.tell = n.GetUntyped()
 	}
-	if r.tell != nil {
-		s.tell = *r.tell
+	if n := r.over.GetMetadataOptions().GetReceivingNamespaces(); n != nil {
+		s.take = n.GetUntyped()
 	}
-	if r.take != nil {
-		s.take = *r.take
-	}
-	for k, a := range r.attributes {
-		if a != nil {
-			s.attributes[k] = *a
+	for k, a := range r.compiled.attributes {
+		if len(a) > 0 {
+			s.attributes[k] = a
 		}
 	}
 }
