@@ -32,23 +32,25 @@ type call struct {
 	action  filter.Action
 }
 
-// Errors that end a script because its request has ended.
-var (
-	errReplied = errors.New("the request was answered")
-	errGone    = errors.New("the client has gone")
-)
+// errEnded ends a script because its request has ended: it is answered, or the client has gone. The call's action says which.
+var errEnded = errors.New("the request has ended")
 
-// ended tells whether err is one of them.
-func ended(err error) bool { return errors.Is(err, errReplied) || errors.Is(err, errGone) }
+// end ends the script and its request.
+func (m *machine) end(a filter.Action) {
+	m.call.action = a
+	m.stop(errEnded)
+}
 
 // maxBody is the longest body that body() waits for, in bytes: what Envoy keeps for a filter by default (per_connection_buffer_limit_bytes).
 const maxBody = 1 << 20
 
 // run calls a function of the script. The machine is given back, or stays with the body that passes.
-func (c *call) run(code *code) (filter.Action, error) {
+func (c *call) run(code *code) filter.Action {
+	c.f.executions.Inc()
 	m, err := code.take()
 	if err != nil {
-		return filter.Continue, err
+		c.f.mistake(err)
+		return filter.Continue
 	}
 	m.call = c
 	f := m.onRequest
@@ -56,18 +58,21 @@ func (c *call) run(code *code) (filter.Action, error) {
 		f = m.onResponse
 	}
 	if code.streams {
-		return c.start(m, f)
+		c.start(m, f)
+	} else {
+		c.finish(m.protected(func() error { return m.l.CallByParam(lua.P{Fn: f, Protect: true}, m.handle) }))
+		m.leave()
 	}
-	err = m.protected(func() error { return m.l.CallByParam(lua.P{Fn: f, Protect: true}, m.handle) })
-	err = c.finish(err)
-	m.leave()
-	return c.action, err
+	return c.action
 }
 
 // finish settles what the script has left behind, and tells a mistake from the end of its request.
-func (c *call) finish(err error) error {
-	if ended(err) {
-		return nil
+func (c *call) finish(err error) {
+	if errors.Is(err, errEnded) {
+		return
+	}
+	if err != nil {
+		c.f.mistake(err)
 	}
 	if b := c.body; b != nil && b.changed {
 		c.x.SetBody(b.bytes)
@@ -76,7 +81,6 @@ func (c *call) finish(err error) error {
 	if c.changed && !c.response && c.f.clearRoute {
 		c.x.ClearRoute()
 	}
-	return err
 }
 
 // exchange is the request's, or a copy of it.
@@ -104,13 +108,11 @@ func (m *machine) body(l *lua.LState) int {
 		text, complete, err := x.ReadBody(maxBody + 1)
 		switch {
 		case err != nil:
-			c.action = filter.Abandon
-			m.stop(errGone)
+			m.end(filter.Abandon)
 		case (!complete || len(text) > maxBody) && c.response:
 			l.RaiseError("the answer's body is longer than %d bytes", maxBody)
 		case !complete || len(text) > maxBody:
-			c.action = x.Reply(consult.TooLong(fmt.Sprintf("a Lua script wants its body, which is longer than %d bytes", maxBody)))
-			m.stop(errReplied)
+			m.end(x.Reply(consult.TooLong(fmt.Sprintf("a Lua script wants its body, which is longer than %d bytes", maxBody))))
 		}
 		c.body = &buffer{bytes: text}
 		if s := c.stream; s != nil {
@@ -147,8 +149,7 @@ func (m *machine) respond(l *lua.LState) int {
 	if r.Status < 200 || r.Status > 599 {
 		l.RaiseError(":status must be between 200-599")
 	}
-	c.action = x.Reply(r)
-	m.stop(errReplied)
+	m.end(x.Reply(r))
 	return 0
 }
 

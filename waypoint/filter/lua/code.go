@@ -8,8 +8,6 @@ import (
 	"github.com/yuin/gopher-lua/parse"
 
 	lua "github.com/yuin/gopher-lua"
-
-	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
 // code is a compiled script, with the machines that have loaded it. All places that have the same text share it.
@@ -25,20 +23,11 @@ type code struct {
 	idle        sync.Pool // of *machine
 }
 
-// codes are compiled scripts, by their text.
-type codes struct {
-	filter.Shared[string, code]
-}
-
-func (c *codes) compile(text string) (*code, error) {
-	return c.Get(text, func() (*code, error) { return compile(text) })
-}
-
 // maxCode is the longest script, in bytes. istiod's API takes 64 KiB.
 const maxCode = 1 << 20
 
 func compile(text string) (*code, error) {
-	proto, notes, err := translate(text)
+	proto, notes, err := translate("script", text)
 	if err != nil {
 		return nil, err
 	}
@@ -52,17 +41,17 @@ func compile(text string) (*code, error) {
 	return out, nil
 }
 
-// translate makes code for the machine of a script's text. notes are what it uses and is not here.
-func translate(text string) (_ *lua.FunctionProto, notes []string, err error) {
+// translate makes code for the machine of a script's text. name is for messages. notes are what it uses and is not here.
+func translate(name, text string) (_ *lua.FunctionProto, notes []string, err error) {
 	if len(text) > maxCode {
 		return nil, nil, fmt.Errorf("a script of %d KiB: at most %d are taken", len(text)>>10, maxCode>>10)
 	}
-	chunk, err := parse.Parse(strings.NewReader(plainEscapes(strings.TrimPrefix(text, "\ufeff"))), "script")
+	chunk, err := parse.Parse(strings.NewReader(plainEscapes(strings.TrimPrefix(text, "\ufeff"))), name)
 	if err != nil {
 		return nil, nil, fmt.Errorf("script: %s", strings.Join(strings.Fields(err.Error()), " "))
 	}
 	w := walker{}
 	w.stmts(chunk)
-	proto, err := lua.Compile(chunk, "script")
+	proto, err := lua.Compile(chunk, name)
 	return proto, w.notes, err
 }

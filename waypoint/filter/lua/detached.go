@@ -8,6 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
+
+	lua "github.com/yuin/gopher-lua"
 )
 
 // detached is the life of a request for a script that goes on while a body passes. That may be on another goroutine than the request's, so the script has a copy of the
@@ -60,8 +62,8 @@ type later struct {
 }
 
 // change does something to the request, at once or later.
-func (c *call) change(f func(*filter.Exchange)) {
-	f(c.x)
+func (c *call) change(state *lua.LState, f func(*filter.Exchange)) {
+	f(c.exchange(state))
 	if l := c.later; l != nil {
 		l.mu.Lock()
 		defer l.mu.Unlock()

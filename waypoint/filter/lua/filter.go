@@ -17,6 +17,7 @@
 package lua
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -49,7 +50,7 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	known := &codes{} // by their text
+	known := &codes{}
 	stats := newOwnStats(o.Stats)
 	return filter.Compiler[filter.HTTP]{
 		New: filter.Of(func(name string, c *luav3.Lua) (filter.HTTP, error) {
@@ -60,12 +61,8 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] {
 			return f, f.compile(c, known)
 		}),
 		NewRoute: filter.OfRoute(func(c *luav3.LuaPerRoute) (any, error) {
-			r := &perRoute{disabled: c.GetDisabled(), name: c.GetName(), context: c.GetFilterContext()}
-			var err error
-			if c.GetSourceCode() != nil {
-				r.code, err = source(c.GetSourceCode(), known)
-			}
-			return r, err
+			code, err := source(c.GetSourceCode(), known)
+			return &perRoute{disabled: c.GetDisabled(), name: c.GetName(), code: code, context: c.GetFilterContext()}, err
 		}),
 	}
 }
@@ -86,24 +83,30 @@ func (r *perRoute) Notes() []string {
 	return r.code.notes
 }
 
+// codes are compiled scripts, by their text.
+type codes = filter.Shared[string, code]
+
+// source returns the script of a data source; nil has none.
 func source(d *corev3.DataSource, known *codes) (*code, error) {
+	if d == nil {
+		return nil, nil
+	}
 	text, err := consult.Inline(d)
 	if err != nil {
 		return nil, err
 	}
-	return known.compile(string(text))
+	return known.Get(string(text), func() (*code, error) { return compile(string(text)) })
 }
 
 func (f *httpFilter) compile(c *luav3.Lua, known *codes) (err error) {
-	switch inline := c.GetInlineCode(); { //nolint:staticcheck // it is deprecated, and what people have
-	case inline != "" && c.GetDefaultSourceCode() != nil:
-		return errors.New("inline_code and default_source_code do not go together")
-	case inline != "":
-		f.code, err = known.compile(inline)
-	case c.GetDefaultSourceCode() != nil:
-		f.code, err = source(c.GetDefaultSourceCode(), known)
+	own := c.GetDefaultSourceCode()
+	if inline := c.GetInlineCode(); inline != "" { //nolint:staticcheck // it is deprecated, and what people have
+		if own != nil {
+			return errors.New("inline_code and default_source_code do not go together")
+		}
+		own = &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: inline}}
 	}
-	if err != nil {
+	if f.code, err = source(own, known); err != nil {
 		return err
 	}
 	for name, d := range c.GetSourceCodes() {
@@ -143,23 +146,16 @@ func (f *httpFilter) Notes() (notes []string) {
 
 // chosen is the script for a request, and its context.
 func (f *httpFilter) chosen(x *filter.Exchange) (*code, *structpb.Struct) {
-	r, ok := x.PerRoute(f.name).(*perRoute)
-	if !ok {
+	switch r, ok := x.PerRoute(f.name).(*perRoute); {
+	case !ok:
 		return f.code, f.context
-	}
-	context := r.context
-	if context == nil {
-		context = f.context
-	}
-	switch {
 	case r.disabled:
 		return nil, nil
 	case r.name != "":
-		return f.named[r.name], context // nil: Envoy runs nothing then, either
-	case r.code != nil:
-		return r.code, context
+		return f.named[r.name], cmp.Or(r.context, f.context) // nil: Envoy runs nothing then, either
+	default:
+		return cmp.Or(r.code, f.code), cmp.Or(r.context, f.context)
 	}
-	return f.code, context
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
@@ -167,7 +163,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if code == nil || !code.request {
 		return filter.Continue
 	}
-	return f.run(code, &call{f: f, x: x, context: context, head: x.Request})
+	return (&call{f: f, x: x, context: context, head: x.Request}).run(code)
 }
 
 func (f *httpFilter) Finish(x *filter.Exchange) { f.catchUp(x) }
@@ -175,21 +171,12 @@ func (f *httpFilter) Finish(x *filter.Exchange) { f.catchUp(x) }
 func (f *httpFilter) Response(x *filter.Exchange) {
 	f.catchUp(x)
 	if code, context := f.chosen(x); code != nil && code.response {
-		f.run(code, &call{f: f, x: x, context: context, head: x.Response, response: true})
+		(&call{f: f, x: x, context: context, head: x.Response, response: true}).run(code)
 	}
 }
 
 // ResponseAlone implements [filter.Bystander].
 func (f *httpFilter) ResponseAlone(x *filter.Exchange) { f.Response(x) }
-
-func (f *httpFilter) run(code *code, c *call) filter.Action {
-	f.executions.Inc()
-	action, err := c.run(code)
-	if err != nil {
-		f.mistake(err)
-	}
-	return action
-}
 
 // mistake counts what a script did wrong, and logs one a second.
 func (f *httpFilter) mistake(err error) {
@@ -213,8 +200,5 @@ func (f *httpFilter) log(level slog.Level, text string) {
 const luaName = "envoy.filters.http.lua"
 
 func (f *httpFilter) metadata(m *corev3.Metadata) *structpb.Struct {
-	if own := m.GetFilterMetadata()[f.name]; own != nil {
-		return own
-	}
-	return m.GetFilterMetadata()[luaName]
+	return cmp.Or(m.GetFilterMetadata()[f.name], m.GetFilterMetadata()[luaName])
 }

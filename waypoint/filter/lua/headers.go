@@ -39,13 +39,6 @@ func (m *machine) changing(l *lua.LState) consult.Headers {
 
 func (m *machine) headerMethods() map[string]lua.LGFunction {
 	name := func(l *lua.LState) string { return strings.ToLower(l.CheckString(2)) }
-	push := func(l *lua.LState, v string, ok bool) int {
-		if !ok {
-			return 0 // not nil: tostring(headers:get("x")) is a mistake in Envoy too
-		}
-		l.Push(lua.LString(v))
-		return 1
-	}
 	set := func(l *lua.LState, add bool) int {
 		key, value := name(l), textAt(l, 3)
 		h := m.changing(l)
@@ -66,11 +59,11 @@ func (m *machine) headerMethods() map[string]lua.LGFunction {
 	return map[string]lua.LGFunction{
 		"get": func(l *lua.LState) int {
 			v, ok := headersOf(l).Joined(name(l))
-			return push(l, v, ok)
+			return found(l, v, ok)
 		},
 		"getAtIndex": func(l *lua.LState) int {
 			v, ok := headersOf(l).Get(name(l), l.CheckInt(3))
-			return push(l, v, ok)
+			return found(l, v, ok)
 		},
 		"getNumValues": func(l *lua.LState) int {
 			h, key, n := headersOf(l), name(l), 0

@@ -76,8 +76,7 @@ func (m *machine) httpCall(l *lua.LState) int {
 	})
 	switch {
 	case errors.Is(err, consult.ErrGone):
-		m.call.action = filter.Abandon
-		m.stop(errGone)
+		m.end(filter.Abandon)
 	case errors.Is(err, context.DeadlineExceeded):
 		answer, text = &message.Head{Status: 504}, []byte("upstream request timeout")
 	case errors.Is(err, cluster.ErrNoHealthyHost):

@@ -1,6 +1,8 @@
 package lua
 
 import (
+	"cmp"
+
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -10,28 +12,21 @@ import (
 
 // tableMethods are those of values that scripts only read.
 func tableMethods() map[string]lua.LGFunction {
-	return map[string]lua.LGFunction{"__pairs": tablePairs, "get": func(l *lua.LState) int {
-		l.Push(toLua(l, valueOf[*structpb.Struct](l).GetFields()[l.CheckString(2)]))
-		return 1
-	}}
+	of := valueOf[*structpb.Struct]
+	return map[string]lua.LGFunction{
+		"get":     func(l *lua.LState) int { l.Push(toLua(l, of(l).GetFields()[l.CheckString(2)])); return 1 },
+		"__pairs": func(l *lua.LState) int { return pairsOf(l, of(l)) },
+	}
 }
 
 func (m *machine) ruleMethods() map[string]lua.LGFunction {
 	return map[string]lua.LGFunction{"metadata": func(l *lua.LState) int { return m.give(l, tableClass, valueOf[*structpb.Struct](l)) }}
 }
 
-// tablePairs goes through a table of the same values.
-func tablePairs(l *lua.LState) int {
-	t := structToLua(l, valueOf[*structpb.Struct](l))
-	if t == lua.LNil {
-		t = l.NewTable()
-	}
-	return pairsOf(l, t)
-}
-
-func pairsOf(l *lua.LState, t lua.LValue) int {
+// pairsOf goes through a table of the same values.
+func pairsOf(l *lua.LState, s *structpb.Struct) int {
 	l.Push(l.GetGlobal("next"))
-	l.Push(t)
+	l.Push(structToLua(l, cmp.Or(s, &structpb.Struct{})))
 	l.Push(lua.LNil)
 	return 3
 }
@@ -49,11 +44,10 @@ func (m *machine) dynamicMethods() map[string]lua.LGFunction {
 			}
 			namespace, key := l.CheckString(2), l.CheckString(3)
 			m.spend(len(namespace) + len(key) + 256)
-			m.call.exchange(l)
-			m.call.change(func(x *filter.Exchange) { x.Metadata.Set(namespace, key, v) })
+			m.call.change(l, func(x *filter.Exchange) { x.Metadata.Set(namespace, key, v) })
 			return 0
 		},
-		"__pairs": func(l *lua.LState) int { return pairsOf(l, structToLua(l, namespaces(&m.call.exchange(l).Metadata))) },
+		"__pairs": func(l *lua.LState) int { return pairsOf(l, namespaces(&m.call.exchange(l).Metadata)) },
 	}
 }
 
@@ -96,11 +90,7 @@ func (m *machine) stateMethods() map[string]lua.LGFunction {
 	return map[string]lua.LGFunction{
 		"get": func(l *lua.LState) int {
 			v, ok := m.call.exchange(l).FilterState(l.CheckString(2))
-			if !ok {
-				return 0
-			}
-			l.Push(lua.LString(v))
-			return 1
+			return found(l, v, ok)
 		},
 		"set": func(l *lua.LState) int {
 			key, factory, value := l.CheckString(2), l.CheckString(3), textAt(l, 4)
@@ -108,8 +98,7 @@ func (m *machine) stateMethods() map[string]lua.LGFunction {
 				l.RaiseError("'%s' does not have an object factory", factory)
 			}
 			m.spend(len(key) + 256)
-			m.call.exchange(l)
-			m.call.change(func(x *filter.Exchange) { x.State.Set(key, value, filter.NotShared) })
+			m.call.change(l, func(x *filter.Exchange) { x.State.Set(key, value, filter.NotShared) })
 			return 0
 		},
 	}
@@ -144,7 +133,7 @@ func (m *machine) sslMethods() map[string]lua.LGFunction {
 	none := func(*filter.Exchange) string { return "" }
 	give := func(v lua.LValue) lua.LGFunction { return func(l *lua.LState) int { l.Push(v); return 1 } }
 	known := func(l *lua.LState) int { l.Push(lua.LBool(m.call.exchange(l).Record.PeerPrincipal != "")); return 1 }
-	out := map[string]lua.LGFunction{
+	return map[string]lua.LGFunction{
 		"peerCertificatePresented": known, "peerCertificateValidated": known,
 		"uriSanPeerCertificate":  names(func(x *filter.Exchange) string { return x.Record.PeerPrincipal }),
 		"uriSanLocalCertificate": names(func(x *filter.Exchange) string { return x.Record.LocalPrincipal }),
@@ -163,5 +152,4 @@ func (m *machine) sslMethods() map[string]lua.LGFunction {
 		"serialNumberPeerCertificateIssuer": give(lua.LString("")), "sha256PeerCertificateIssuerDigest": give(lua.LString("")),
 		"oidsPeerCertificate": names(none), "oidsLocalCertificate": names(none), "parsedSubjectPeerCertificate": give(lua.LNil),
 	}
-	return out
 }

@@ -1,6 +1,8 @@
 package lua
 
 import (
+	"fmt"
+	"log/slog"
 	"math"
 	"math/bits"
 	"os"
@@ -20,35 +22,16 @@ func (m *machine) open() {
 		l.Push(lua.LString(name))
 		l.Call(1, 0)
 	}
-	for _, name := range []string{"dofile", "loadfile", "require", "module", "collectgarbage", "newproxy", "_printregs"} {
+	for _, name := range []string{"dofile", "loadfile", "require", "module", "newproxy", "_printregs"} {
 		l.SetGlobal(name, lua.LNil)
 	}
-	l.SetGlobal("collectgarbage", l.NewFunction(func(l *lua.LState) int { l.Push(lua.LNumber(0)); return 1 }))
-	l.SetGlobal("print", l.NewFunction(func(l *lua.LState) int {
-		var words []string
-		for i := 1; i <= l.GetTop(); i++ {
-			words = append(words, shown(l, l.Get(i)))
-		}
-		m.log(levelInfo, strings.Join(words, "\t"))
-		return 0
-	}))
-	if system, ok := l.GetGlobal("os").(*lua.LTable); ok {
-		for _, name := range []string{"execute", "exit", "remove", "rename", "setenv", "tmpname", "setlocale"} {
-			system.RawSetString(name, lua.LNil)
-		}
-		system.RawSetString("getenv", l.NewFunction(func(l *lua.LState) int { // a container's settings are no secret to who writes its configuration
-			if v, ok := os.LookupEnv(l.CheckString(1)); ok {
-				l.Push(lua.LString(v))
-				return 1
-			}
-			return 0
-		}))
+	for _, name := range []string{"execute", "exit", "remove", "rename", "setenv", "tmpname", "setlocale"} {
+		l.SetField(l.GetGlobal("os"), name, lua.LNil)
 	}
 	l.SetGlobal("bit", m.bit())
 	l.SetGlobal("EnvoyTimestampResolution", m.constants(map[string]lua.LValue{"MILLISECOND": lua.LNumber(0), "MICROSECOND": lua.LNumber(1)}))
-	m.pairs()
 	for library, functions := range map[string]map[string]lua.LGFunction{
-		"_G": m.baseFunctions(), "string": m.textFunctions(), "table": m.tableFunctions(), "os": {"date": m.date}, "math": {"log": logarithm},
+		"_G": m.baseFunctions(), "string": m.textFunctions(), "table": m.tableFunctions(), "os": {"date": m.date, "getenv": getenv}, "math": {"log": logarithm},
 	} {
 		l.SetFuncs(l.GetGlobal(library).(*lua.LTable), functions)
 	}
@@ -67,26 +50,37 @@ func (m *machine) constants(all map[string]lua.LValue) *lua.LTable {
 	return t
 }
 
-// pairs goes through headers and metadata, too: the library's passes over __pairs, which is of Lua 5.2, and of Envoy's objects.
-func (m *machine) pairs() {
-	plain := m.l.GetGlobal("pairs").(*lua.LFunction)
-	m.l.SetGlobal("pairs", m.l.NewFunction(func(l *lua.LState) int {
-		v := l.CheckAny(1)
-		f := lua.LValue(plain)
-		if own := l.GetMetaField(v, "__pairs"); own != lua.LNil {
-			f = own
-		}
-		l.Push(f)
-		l.Push(v)
-		l.Call(1, 3)
-		return 3
-	}))
+// getenv is os.getenv: a container's settings are no secret to who writes its configuration.
+func getenv(l *lua.LState) int {
+	v, ok := os.LookupEnv(l.CheckString(1))
+	return found(l, v, ok)
 }
 
 // baseFunctions are globals that gopher-lua has otherwise than LuaJIT, or not at all.
 func (m *machine) baseFunctions() map[string]lua.LGFunction {
+	plainPairs := m.l.GetGlobal("pairs")
 	return map[string]lua.LGFunction{
-		concat: m.concat, "tonumber": toNumber, "load": m.load, "loadstring": m.load,
+		// It goes through headers and metadata, too: the library's passes over __pairs, which is of Lua 5.2, and of Envoy's objects.
+		"pairs": func(l *lua.LState) int {
+			v, f := l.CheckAny(1), plainPairs
+			if own := l.GetMetaField(v, "__pairs"); own != lua.LNil {
+				f = own
+			}
+			l.Push(f)
+			l.Push(v)
+			l.Call(1, 3)
+			return 3
+		},
+		"print": func(l *lua.LState) int {
+			var words []string
+			for i := 1; i <= l.GetTop(); i++ {
+				words = append(words, shown(l, l.Get(i)))
+			}
+			m.log(slog.LevelInfo, strings.Join(words, "\t"))
+			return 0
+		},
+		"collectgarbage": func(l *lua.LState) int { l.Push(lua.LNumber(0)); return 1 },
+		concat:           m.concat, "tonumber": toNumber, "load": m.load, "loadstring": m.load,
 		"tostring": func(l *lua.LState) int { l.Push(lua.LString(shown(l, l.CheckAny(1)))); return 1 },
 		"rawlen": func(l *lua.LState) int {
 			if t, ok := l.Get(1).(*lua.LTable); ok {
@@ -116,7 +110,7 @@ func lenient(f *lua.LFunction, first int) {
 func (m *machine) load(l *lua.LState) int {
 	text := textAt(l, 1)
 	m.spend(16 * len(text)) // its tree and its code
-	proto, _, err := translate(text)
+	proto, _, err := translate("script", text)
 	if err != nil {
 		l.Push(lua.LNil)
 		l.Push(lua.LString(err.Error()))
@@ -213,7 +207,6 @@ func logarithm(l *lua.LState) int {
 
 // bit is LuaJIT's library for 32-bit numbers.
 func (m *machine) bit() *lua.LTable {
-	t := m.l.NewTable()
 	number := func(l *lua.LState, i int) uint32 { return uint32(int64(numberAt(l, i))) }  //nolint:gosec // it wraps, as LuaJIT's does
 	push := func(l *lua.LState, v uint32) int { l.Push(lua.LNumber(int32(v))); return 1 } //nolint:gosec // the same
 	fold := func(f func(a, b uint32) uint32) lua.LGFunction {
@@ -228,7 +221,7 @@ func (m *machine) bit() *lua.LTable {
 	shift := func(f func(a, n uint32) uint32) lua.LGFunction {
 		return func(l *lua.LState) int { return push(l, f(number(l, 1), number(l, 2)&31)) }
 	}
-	for name, f := range map[string]lua.LGFunction{
+	return m.l.SetFuncs(m.l.NewTable(), map[string]lua.LGFunction{
 		"tobit": fold(func(a, _ uint32) uint32 { return a }), "bnot": func(l *lua.LState) int { return push(l, ^number(l, 1)) },
 		"band": fold(func(a, b uint32) uint32 { return a & b }), "bor": fold(func(a, b uint32) uint32 { return a | b }), "bxor": fold(func(a, b uint32) uint32 { return a ^ b }),
 		"lshift": shift(func(a, n uint32) uint32 { return a << n }), "rshift": shift(func(a, n uint32) uint32 { return a >> n }),
@@ -236,21 +229,12 @@ func (m *machine) bit() *lua.LTable {
 		"rol":     shift(func(a, n uint32) uint32 { return bits.RotateLeft32(a, int(n)) }), "ror": shift(func(a, n uint32) uint32 { return bits.RotateLeft32(a, -int(n)) }),
 		"bswap": func(l *lua.LState) int { return push(l, bits.ReverseBytes32(number(l, 1))) },
 		"tohex": func(l *lua.LState) int {
-			const digits = "0123456789abcdef"
-			v, n := number(l, 1), l.OptInt(2, 8)
-			set := digits
+			format, n := "%08x", l.OptInt(2, 8)
 			if n < 0 {
-				set, n = strings.ToUpper(digits), -n
+				format, n = "%08X", -n
 			}
-			out := make([]byte, min(n, 8))
-			for i := len(out) - 1; i >= 0; i-- {
-				out[i], v = set[v&15], v>>4
-			}
-			l.Push(lua.LString(out))
+			l.Push(lua.LString(fmt.Sprintf(format, number(l, 1))[8-min(n, 8):]))
 			return 1
 		},
-	} {
-		t.RawSetString(name, m.l.NewFunction(f))
-	}
-	return t
+	})
 }

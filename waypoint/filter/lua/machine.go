@@ -78,29 +78,20 @@ func newMachine(c *code) (*machine, error) {
 // protected runs a part of a script within the limits, and returns its mistake, or what has ended it.
 func (m *machine) protected(run func() error) (err error) {
 	m.why = nil
-	func() {
-		defer func() {
-			if died := recover(); died != nil { // a coroutine's mistakes come so
-				m.broken = true
-				var ok bool
-				if err, ok = died.(error); !ok {
-					err = fmt.Errorf("%v", died)
-				}
+	defer func() {
+		if died := recover(); died != nil { // a coroutine's mistakes come so
+			m.broken = true
+			if err, _ = died.(error); err == nil {
+				err = fmt.Errorf("%v", died)
 			}
-		}()
-		err = run()
+		}
+		if m.why != nil {
+			err = m.why
+		} else if mistake, ok := errors.AsType[*lua.ApiError](err); ok && mistake.Object != nil {
+			err = errors.New(mistake.Object.String())
+		}
 	}()
-	if m.why != nil {
-		return m.why
-	}
-	if err == nil {
-		return nil
-	}
-	var mistake *lua.ApiError
-	if errors.As(err, &mistake) && mistake.Object != nil {
-		return errors.New(mistake.Object.String())
-	}
-	return err
+	return run()
 }
 
 // stop ends the script from within one of our functions.
@@ -159,7 +150,7 @@ func (c *code) take() (*machine, error) {
 // leave gives a machine back, with its globals. One that has met a limit may hold much, and is left to the collector.
 func (m *machine) leave() {
 	m.rest()
-	if !m.broken && (m.why == nil || ended(m.why)) {
+	if !m.broken && (m.why == nil || errors.Is(m.why, errEnded)) {
 		m.code.idle.Put(m)
 	}
 }

@@ -48,7 +48,6 @@ func (m *machine) methods(c class) map[string]lua.LGFunction {
 // Levels of the log, below and above slog's four.
 const (
 	levelTrace    = slog.LevelDebug - 4
-	levelInfo     = slog.LevelInfo
 	levelCritical = slog.LevelError + 4
 )
 
@@ -57,7 +56,7 @@ func (m *machine) object(c class, value any) *lua.LUserData {
 	if m.classes[c] == nil {
 		methods := m.methods(c)
 		for name, level := range map[string]slog.Level{
-			"logTrace": levelTrace, "logDebug": slog.LevelDebug, "logInfo": levelInfo, "logWarn": slog.LevelWarn, "logErr": slog.LevelError, "logCritical": levelCritical,
+			"logTrace": levelTrace, "logDebug": slog.LevelDebug, "logInfo": slog.LevelInfo, "logWarn": slog.LevelWarn, "logErr": slog.LevelError, "logCritical": levelCritical,
 		} {
 			methods[name] = func(l *lua.LState) int { m.log(level, textAt(l, 2)); return 0 }
 		}
@@ -70,6 +69,15 @@ func (m *machine) object(c class, value any) *lua.LUserData {
 // give returns a new object to the script.
 func (m *machine) give(l *lua.LState, c class, value any) int {
 	l.Push(m.object(c, value))
+	return 1
+}
+
+// found returns a text to the script, or nothing if there is none. That is not nil: tostring(headers:get("x")) is a mistake in Envoy too.
+func found(l *lua.LState, text string, ok bool) int {
+	if !ok {
+		return 0
+	}
+	l.Push(lua.LString(text))
 	return 1
 }
 

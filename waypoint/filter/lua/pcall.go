@@ -1,10 +1,7 @@
 package lua
 
 import (
-	"strings"
 	"sync"
-
-	"github.com/yuin/gopher-lua/parse"
 
 	lua "github.com/yuin/gopher-lua"
 )
@@ -30,11 +27,7 @@ function pcall(f, ...) return xpcall(f, nil, ...) end
 `
 
 var protectedCode = sync.OnceValue(func() *lua.FunctionProto {
-	chunk, err := parse.Parse(strings.NewReader(protectedCalls), "pcall")
-	if err != nil {
-		panic(err)
-	}
-	proto, err := lua.Compile(chunk, "pcall")
+	proto, _, err := translate("pcall", protectedCalls)
 	if err != nil {
 		panic(err)
 	}

@@ -1,7 +1,6 @@
 package lua
 
 import (
-	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 
 	lua "github.com/yuin/gopher-lua"
@@ -13,7 +12,7 @@ type stream struct {
 	m      *machine
 	thread *lua.LState
 	f      *lua.LFunction
-	wants  wants
+	skips  bool           // the script rests for the trailers, and not for a piece
 	ended  bool           // the message has: no further piece comes
 	tail   *header.Fields // its trailers then
 	over   bool           // the script has ended
@@ -22,21 +21,13 @@ type stream struct {
 // passing is how often a script may copy a body that passes without that counting.
 const passing = 4
 
-// wants is what a script rests for.
-type wants uint8
-
-const (
-	chunk wants = iota
-	trailers
-)
-
 // start runs a script up to the first piece that it waits for.
-func (c *call) start(m *machine, f *lua.LFunction) (filter.Action, error) {
+func (c *call) start(m *machine, f *lua.LFunction) {
 	thread, _ := m.l.NewThread()
 	thread.SetContext(m)
 	s := &stream{m: m, thread: thread, f: f, ended: !c.x.HasBody()}
 	c.stream = s
-	err := c.finish(s.resume(m.handle))
+	c.finish(s.resume(m.handle))
 	if !s.over {
 		if !m.code.keepsLength {
 			c.head.Fields.Del(header.ContentLength)
@@ -44,7 +35,6 @@ func (c *call) start(m *machine, f *lua.LFunction) (filter.Action, error) {
 		c.x.PassBody(s)
 		c.detach()
 	}
-	return c.action, err
 }
 
 // resume lets the script go on with a value.
@@ -63,7 +53,7 @@ func (s *stream) resume(v lua.LValue) error {
 // Data shows the script a piece.
 func (s *stream) Data(p []byte, tail *header.Fields) ([]byte, error) {
 	s.ended, s.tail = tail != nil, tail
-	if s.over || s.wants == trailers && !s.ended {
+	if s.over || s.skips && !s.ended {
 		return p, nil
 	}
 	c := s.m.call
@@ -71,7 +61,7 @@ func (s *stream) Data(p []byte, tail *header.Fields) ([]byte, error) {
 	s.m.steps, s.m.compared, s.m.made = 0, 0, max(s.m.made-passing*len(p), 0)
 	var err error
 	piece := &buffer{bytes: p}
-	if s.wants == trailers {
+	if s.skips {
 		err = s.resume(s.m.trailers())
 	} else {
 		err = s.resume(s.m.object(bufferClass, piece))
@@ -89,7 +79,7 @@ func (m *machine) nextChunk(l *lua.LState) int {
 		l.Push(lua.LNil)
 		return 1
 	}
-	s.wants = chunk
+	s.skips = false
 	return l.Yield()
 }
 
@@ -100,7 +90,7 @@ func (m *machine) awaitTrailers(l *lua.LState) int {
 		l.Push(m.trailers())
 		return 1
 	}
-	s.wants = trailers
+	s.skips = true
 	return l.Yield()
 }
 
