@@ -11,6 +11,9 @@ import (
 	"net/http"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/structpb"
+
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 
@@ -30,17 +33,25 @@ func Wait(x *filter.Exchange, timeout time.Duration, ask func(ctx context.Contex
 		return ErrGone
 	}
 	defer x.OnGone(nil)
+	return Within(ctx, timeout, ask)
+}
+
+// Within calls ask with a context that ends after timeout (0: never), with a cause that names it, for whoever reads the log.
+func Within(ctx context.Context, timeout time.Duration, ask func(ctx context.Context) error) error {
 	if timeout > 0 {
 		var stop context.CancelFunc
-		ctx, stop = Within(ctx, timeout)
+		ctx, stop = context.WithTimeoutCause(ctx, timeout, tooSlow(timeout))
 		defer stop()
 	}
 	return ask(ctx)
 }
 
-// Within is [context.WithTimeout] with a cause that names the timeout, for whoever reads the log.
-func Within(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, timeout, tooSlow(timeout))
+// Duration reads one that may be left out.
+func Duration(d *durationpb.Duration, otherwise time.Duration) time.Duration {
+	if d == nil {
+		return otherwise
+	}
+	return d.AsDuration()
 }
 
 type tooSlow time.Duration
@@ -49,6 +60,20 @@ func (d tooSlow) Error() string {
 	return "no answer within the timeout of " + time.Duration(d).String()
 }
 func (tooSlow) Unwrap() error { return context.DeadlineExceeded }
+
+// Metadata is what a service is told of metadata: those of the namespaces that find has.
+func Metadata(namespaces []string, find func(namespace string) *structpb.Struct) *corev3.Metadata {
+	out := &corev3.Metadata{}
+	for _, name := range namespaces {
+		if s := find(name); s != nil {
+			if out.FilterMetadata == nil {
+				out.FilterMetadata = map[string]*structpb.Struct{}
+			}
+			out.FilterMetadata[name] = s
+		}
+	}
+	return out
+}
 
 // TooLong is the answer to a request whose body is longer than allowed. why is for the log.
 func TooLong(why string) filter.Reply {

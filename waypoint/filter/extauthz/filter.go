@@ -29,6 +29,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
@@ -40,7 +41,6 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	authzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
-	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
 // namespace is where the service's dynamic metadata goes.
@@ -63,16 +63,8 @@ type Options struct {
 	Services *consult.Services
 }
 
-func withDefaults(o Options) Options {
-	if o.Denials == nil {
-		o.Denials = rbac.NewDenials(nil)
-	}
-	return o
-}
-
 // HTTP returns the compiler of the HTTP filter.
 func HTTP(o Options) filter.Compiler[filter.HTTP] {
-	o = withDefaults(o)
 	out := filter.Counting(func(base, name string, c *authzv3.ExtAuthz) (filter.HTTP, error) { return compile(base, name, c, o) })
 	out.NewRoute = filter.OfRoute(func(c *authzv3.ExtAuthzPerRoute) (any, error) { return compileRoute(c, o) })
 	return out
@@ -90,19 +82,15 @@ func newBodySettings(c *authzv3.BufferSettings) bodySettings {
 }
 
 type httpFilter struct {
-	Options
-	name    string
+	*common
 	notes   []string
 	service service
 	body    bodySettings
 
 	enabled     consult.Share
-	when        *route.MetadataMatch // filter_enabled_metadata; nil: always
-	denyIfNot   bool                 // deny_at_disable
+	denyIfNot   bool // deny_at_disable
 	errorStatus int
-	failOpen    bool
 	tellFailure bool // failure_mode_allow_header_add
-	shadow      bool // shadow_mode: every request passes
 
 	about       attributes
 	strict      bool // validate_mutations
@@ -112,8 +100,7 @@ type httpFilter struct {
 	keepNoData  bool // enable_dynamic_metadata_ingestion is false
 	longestBody int  // max_denied_response_body_bytes; 0: any
 
-	count    counters
-	verdicts verdicts
+	count counters
 }
 
 func compile(base, name string, c *authzv3.ExtAuthz, o Options) (*httpFilter, error) {
@@ -121,34 +108,26 @@ func compile(base, name string, c *authzv3.ExtAuthz, o Options) (*httpFilter, er
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}
 	f := &httpFilter{
-		Options: o, name: name, body: newBodySettings(c.GetWithRequestBody()),
+		body:    newBodySettings(c.GetWithRequestBody()),
 		enabled: consult.NewShare(c.GetFilterEnabled(), consult.All), denyIfNot: c.GetDenyAtDisable().GetDefaultValue().GetValue(),
 		errorStatus: statusOr(int(c.GetStatusOnError().GetCode()), http.StatusForbidden),
-		failOpen:    c.GetFailureModeAllow(), tellFailure: c.GetFailureModeAllowHeaderAdd(),
-		strict: c.GetValidateMutations(), reroute: c.GetClearRouteCache(), rerouteFor: set(c.GetClearRouteCacheHeaders()),
+		tellFailure: c.GetFailureModeAllowHeaderAdd(),
+		strict:      c.GetValidateMutations(), reroute: c.GetClearRouteCache(), rerouteFor: set(c.GetClearRouteCacheHeaders()),
 		keepNoData:  c.GetEnableDynamicMetadataIngestion() != nil && !c.GetEnableDynamicMetadataIngestion().GetValue(),
-		longestBody: int(c.GetMaxDeniedResponseBodyBytes()), shadow: c.GetShadowMode(),
-		verdicts: verdicts{name: name, decisions: o.Decisions},
-		count:    newCounters(o.Stats, base, c.GetStatPrefix()),
+		longestBody: int(c.GetMaxDeniedResponseBodyBytes()),
+		count:       newCounters(o.Stats, base, c.GetStatPrefix()),
 	}
 	var err error
-	if m := c.GetFilterEnabledMetadata(); m != nil {
-		if f.when, err = route.CompileMetadataMatch(m); err != nil {
-			return nil, fmt.Errorf("filter_enabled_metadata.%w", err)
-		}
+	if f.common, err = newCommon(name, c, o); err != nil {
+		return nil, err
 	}
 	if f.about, err = newAttributes(c); err != nil {
 		return nil, err
 	}
 	if f.rules, err = consult.NewRules(c.GetDecoderHeaderMutationRules()); err != nil {
-		return nil, fmt.Errorf("decoder_header_mutation_rules.%w", err)
+		return nil, wrap("decoder_header_mutation_rules", err)
 	}
-	switch {
-	case c.GetGrpcService() != nil:
-		f.service, err = newGRPCService(c.GetGrpcService())
-	case c.GetHttpService() != nil:
-		f.service, f.notes, err = newHTTPService(c.GetHttpService(), o.Routes)
-	default:
+	if f.service, f.notes, err = newService(c.GetGrpcService(), c.GetHttpService(), o); err == nil && f.service == nil {
 		err = errors.New("there is no service to ask: grpc_service or http_service must be set")
 	}
 	return f, err
@@ -177,16 +156,26 @@ func compileRoute(c *authzv3.ExtAuthzPerRoute, o Options) (any, error) {
 		r.body = &settings
 	}
 	var err error
-	switch {
-	case s.GetGrpcService() != nil:
-		r.service, err = newGRPCService(s.GetGrpcService())
-	case s.GetHttpService() != nil:
-		r.service, r.notes, err = newHTTPService(s.GetHttpService(), o.Routes)
+	r.service, r.notes, err = newService(s.GetGrpcService(), s.GetHttpService(), o)
+	return r, wrap("check_settings", err)
+}
+
+// service is who decides.
+type service interface {
+	// check asks about a request. An error is no answer; consult.ErrGone: nobody waits for one.
+	check(x *filter.Exchange, f *httpFilter, q *question) (*answer, error)
+	// name is that of its cluster.
+	name() string
+}
+
+// newService compiles the one that is set; nil: neither is.
+func newService(g *corev3.GrpcService, h *authzv3.HttpService, o Options) (s service, notes []string, err error) {
+	if g != nil {
+		s, err = newGRPCService(g)
+	} else if h != nil {
+		s, notes, err = newHTTPService(h, o.Routes)
 	}
-	if err != nil {
-		return nil, fmt.Errorf("check_settings.%w", err)
-	}
-	return r, nil
+	return s, notes, err
 }
 
 // statusOr is a status that an answer can have.
@@ -203,21 +192,19 @@ func set(names []string) map[string]bool {
 	}
 	s := map[string]bool{}
 	for _, n := range names {
-		s[lower(n)] = true
+		s[strings.ToLower(n)] = true
 	}
 	return s
 }
 
-// names compiles a list of header names; field is for errors.
-func names(field string, m *matcherv3.ListStringMatcher) (route.Names, error) {
-	n, err := route.CompileNames(m)
-	if err != nil {
-		err = fmt.Errorf("%s.%w", field, err)
+// wrap puts the name of a field before the error about something in it; nil stays.
+func wrap(field string, err error) error {
+	if err == nil {
+		return nil
 	}
-	return n, err
+	return fmt.Errorf("%s.%w", field, err)
 }
 
-func (f *httpFilter) Name() string    { return f.name }
 func (f *httpFilter) Notes() []string { return f.notes }
 
 // counters count under Envoy's names: of the connection manager, and by the cluster that the request would go to.

@@ -1,7 +1,9 @@
 package extauthz
 
 import (
+	"cmp"
 	"context"
+	"strings"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -12,14 +14,6 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
 )
 
-// service is who decides.
-type service interface {
-	// check asks about a request. An error is no answer; consult.ErrGone: nobody waits for one.
-	check(x *filter.Exchange, f *httpFilter, q *question) (*answer, error)
-	// note takes the outcome of check, for the log.
-	note(f *httpFilter, err error)
-}
-
 // grpcService is envoy.service.auth.v3.Authorization.
 type grpcService struct {
 	*rpc.Service
@@ -28,26 +22,17 @@ type grpcService struct {
 
 const method = "/envoy.service.auth.v3.Authorization/Check"
 
-func newGRPCService(c *corev3.GrpcService) (service, error) {
+func newGRPCService(c *corev3.GrpcService) (*grpcService, error) {
 	s, err := rpc.NewService(c)
-	if err != nil {
-		return nil, wrap("grpc_service", err)
-	}
-	g := &grpcService{Service: s, timeout: defaultTimeout}
-	if t := c.GetTimeout(); t != nil {
-		g.timeout = t.AsDuration()
-	}
-	return g, nil
+	return &grpcService{s, consult.Duration(c.GetTimeout(), defaultTimeout)}, wrap("grpc_service", err)
 }
 
-func (s *grpcService) note(f *httpFilter, err error) {
-	f.Services.Note("the authorization service", s.Cluster, !f.failOpen && !f.shadow, err)
-}
+func (s *grpcService) name() string { return s.Cluster }
 
 func (s *grpcService) check(x *filter.Exchange, f *httpFilter, q *question) (*answer, error) {
 	r := &servicev3.CheckResponse{}
 	err := consult.Wait(x, s.timeout, func(ctx context.Context) error {
-		return s.Call(ctx, f.Clusters, method, f.about.check(x, q), r, x.Trace)
+		return s.Call(ctx, f.Clusters, method, f.check(x, q), r, x.Trace)
 	})
 	if err != nil {
 		return nil, err
@@ -57,10 +42,7 @@ func (s *grpcService) check(x *filter.Exchange, f *httpFilter, q *question) (*an
 
 // read takes the answer apart. Only status code 0 lets the request pass; an answer without a status has it, as in Envoy.
 func read(r *servicev3.CheckResponse) *answer {
-	a := &answer{metadata: r.GetDynamicMetadata()}
-	if ok := r.GetOkResponse(); ok.GetDynamicMetadata() != nil {
-		a.metadata = ok.GetDynamicMetadata()
-	}
+	a := &answer{metadata: cmp.Or(r.GetOkResponse().GetDynamicMetadata(), r.GetDynamicMetadata())}
 	switch {
 	case r.GetStatus().GetCode() == 0:
 		ok := r.GetOkResponse()
@@ -69,10 +51,7 @@ func read(r *servicev3.CheckResponse) *answer {
 		a.request = requestHeaders(ok.GetHeaders())
 		a.response, known = responseHeaders(ok.GetResponseHeadersToAdd())
 		a.unknownAction = !known
-		a.remove, a.removeQuery = ok.GetHeadersToRemove(), ok.GetQueryParametersToRemove()
-		for _, p := range ok.GetQueryParametersToSet() {
-			a.setQuery = append(a.setQuery, [2]string{p.GetKey(), p.GetValue()})
-		}
+		a.remove, a.setQuery, a.removeQuery = ok.GetHeadersToRemove(), ok.GetQueryParametersToSet(), ok.GetQueryParametersToRemove()
 	case r.GetErrorResponse() != nil:
 		e := r.GetErrorResponse()
 		a.outcome, a.why = failed, "it says so itself"
@@ -125,5 +104,5 @@ func responseHeaders(list []*corev3.HeaderValueOption) (out []mutation, known bo
 }
 
 func newMutation(o *corev3.HeaderValueOption, action corev3.HeaderValueOption_HeaderAppendAction) mutation {
-	return mutation{name: lower(o.GetHeader().GetKey()), value: consult.Text(o.GetHeader()), action: action}
+	return mutation{name: strings.ToLower(o.GetHeader().GetKey()), value: consult.Text(o.GetHeader()), action: action}
 }

@@ -5,14 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
-	"github.com/gowaypoint/gowaypoint/waypoint/route"
-	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/ext_authz/v3"
@@ -29,48 +26,22 @@ func Network(o Options) filter.Compiler[filter.Network] {
 }
 
 type networkFilter struct {
-	Options
-	name     string
-	service  *rpc.Service
-	timeout  time.Duration // 0: none
-	when     *route.MetadataMatch
-	failOpen bool
-	shadow   bool // shadow_mode: every connection passes
-
-	certificate, tls bool
-	metadata         []string
-	prefix           string
-	verdicts         verdicts
+	*common
+	service *grpcService
+	prefix  string
 }
 
-func newNetwork(name string, c *networkv3.ExtAuthz, o Options) (filter.Network, error) {
+func newNetwork(name string, c *networkv3.ExtAuthz, o Options) (_ filter.Network, err error) {
 	if v := c.GetTransportApiVersion(); v != corev3.ApiVersion_V3 {
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}
-	if c.GetBootstrapMetadataLabelsKey() != "" {
-		return nil, errors.New("bootstrap_metadata_labels_key: not supported; the service would decide without the labels")
+	f := &networkFilter{prefix: "ext_authz." + c.GetStatPrefix() + "."}
+	if f.common, err = newCommon(name, c, o); err != nil {
+		return nil, err
 	}
-	f := &networkFilter{
-		Options: withDefaults(o), name: name, timeout: defaultTimeout, failOpen: c.GetFailureModeAllow(), shadow: c.GetShadowMode(), certificate: c.GetIncludePeerCertificate(),
-		tls: c.GetIncludeTlsSession(), metadata: c.GetMetadataContextNamespaces(), prefix: "ext_authz." + c.GetStatPrefix() + ".",
-		verdicts: verdicts{name: name, decisions: o.Decisions},
-	}
-	var err error
-	if f.service, err = rpc.NewService(c.GetGrpcService()); err != nil {
-		return nil, wrap("grpc_service", err)
-	}
-	if t := c.GetGrpcService().GetTimeout(); t != nil {
-		f.timeout = t.AsDuration()
-	}
-	if m := c.GetFilterEnabledMetadata(); m != nil {
-		if f.when, err = route.CompileMetadataMatch(m); err != nil {
-			return nil, wrap("filter_enabled_metadata", err)
-		}
-	}
-	return f, nil
+	f.service, err = newGRPCService(c.GetGrpcService())
+	return f, err
 }
-
-func (f *networkFilter) Name() string { return f.name }
 
 // ReadsServerName implements [filter.ServerNameReader]: the service is told.
 func (f *networkFilter) ReadsServerName() bool { return true }
@@ -83,50 +54,27 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 		f.inc("disabled")
 		return nil
 	}
-	policy := ""
-	if f.when != nil {
-		policy = c.Metadata.Get(f.when.Namespace, f.when.Path...).GetStringValue()
-	}
+	policy := f.policy(&c.Metadata)
 	// Another policy, or another service, is another question.
 	key := f.service.Cluster + " " + policy
 	if slices.Contains(c.Answered, key) {
 		return nil
 	}
-	q := f.describe(c)
+	q := &servicev3.CheckRequest{Attributes: f.describe(c, c.State.Get, &c.Metadata)}
+	q.Attributes.Destination.Service = consult.Clean(c.RequestedServerName)
 	who := &filter.Conn{Local: c.Local, Remote: c.Remote, RequestedServerName: c.RequestedServerName, State: c.State.Clone()} // for the log
 	c.Questions = append(c.Questions, filter.Question{Key: key, Ask: func(ctx context.Context) *filter.Denial { return f.ask(ctx, q, who, policy) }})
 	return nil
 }
 
-// describe describes a connection.
-func (f *networkFilter) describe(c *filter.Conn) *servicev3.CheckRequest {
-	from, to := peers(c, c.State.Get, f.certificate)
-	to.Service = consult.Clean(c.RequestedServerName)
-	a := &servicev3.AttributeContext{Source: from, Destination: to, MetadataContext: &corev3.Metadata{}}
-	if f.tls {
-		a.TlsSession = &servicev3.AttributeContext_TLSSession{Sni: consult.Clean(c.RequestedServerName)}
-	}
-	for _, name := range f.metadata {
-		if s := c.Metadata.Struct(name); s != nil {
-			put(&a.MetadataContext.FilterMetadata, name, s)
-		}
-	}
-	return &servicev3.CheckRequest{Attributes: a}
-}
-
 func (f *networkFilter) ask(ctx context.Context, q *servicev3.CheckRequest, who *filter.Conn, policy string) *filter.Denial {
 	f.inc("total")
-	if f.timeout > 0 {
-		var stop context.CancelFunc
-		ctx, stop = consult.Within(ctx, f.timeout)
-		defer stop()
-	}
 	a := &servicev3.CheckResponse{}
-	err := f.service.Call(ctx, f.Clusters, method, q, a, nil)
+	err := consult.Within(ctx, f.service.timeout, func(ctx context.Context) error { return f.service.Call(ctx, f.Clusters, method, q, a, nil) })
 	if errors.Is(err, context.Canceled) {
 		return &filter.Denial{} // the client has gone
 	}
-	f.Services.Note("the authorization service", f.service.Cluster, !f.failOpen && !f.shadow, err)
+	f.note(f.service.Cluster, err)
 	details, why, said, cause := "", "", "", failures.Unknown
 	switch {
 	case err == nil && a.GetStatus().GetCode() == 0:
@@ -146,7 +94,7 @@ func (f *networkFilter) ask(ctx context.Context, q *servicev3.CheckRequest, who 
 			why += ": " + said
 		}
 	}
-	r := f.verdicts.of(policy, details == "", f.shadow)
+	r := f.verdict(policy, details == "", f.shadow)
 	if details == "" {
 		f.Denials.TellConn(who, r, "")
 		return nil

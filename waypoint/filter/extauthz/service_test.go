@@ -77,7 +77,7 @@ func TestTimeoutOfAService(t *testing.T) {
 		service := `"transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"c"}` + field + `}`
 		f := Build(t, HTTP(o), "authz", Parse(t, &authzv3.ExtAuthz{}, `{`+service+`}`))
 		network := Build(t, Network(o), "authz", Parse(t, &networkv3.ExtAuthz{}, `{"stat_prefix":"tcp",`+service+`}`))
-		for _, got := range []time.Duration{f.(*httpFilter).service.(*grpcService).timeout, network.(*networkFilter).timeout} {
+		for _, got := range []time.Duration{f.(*httpFilter).service.(*grpcService).timeout, network.(*networkFilter).service.timeout} {
 			if got != want {
 				t.Errorf("the timeout is %v, want %v", got, want)
 			}

@@ -120,20 +120,15 @@ type httpFilter struct {
 
 func compile(base, name string, c *extprocv3.ExternalProcessor, o Options) (*httpFilter, error) {
 	f := &httpFilter{
-		Options: o, name: name, timeout: defaultTimeout, deferred: defaultDeferred, longest: c.GetMaxMessageTimeout().AsDuration(),
+		Options: o, name: name, longest: c.GetMaxMessageTimeout().AsDuration(),
 		errorStatus: http.StatusInternalServerError, early: c.GetSendBodyWithoutWaitingForHeaderResponse(), observes: c.GetObservabilityMode(),
 		noReplies: c.GetDisableImmediateResponse(), keepLength: c.GetAllowContentLengthHeader(), overrides: c.GetAllowModeOverride(),
 		rerouting: c.GetRouteCacheAction(),
+		timeout:   consult.Duration(c.GetMessageTimeout(), defaultTimeout), deferred: consult.Duration(c.GetDeferredCloseTimeout(), defaultDeferred),
 		settings: settings{
 			failOpen: c.GetFailureModeAllow(), tell: c.GetMetadataOptions().GetForwardingNamespaces().GetUntyped(),
 			take: c.GetMetadataOptions().GetReceivingNamespaces().GetUntyped(),
 		},
-	}
-	if t := c.GetMessageTimeout(); t != nil {
-		f.timeout = t.AsDuration()
-	}
-	if t := c.GetDeferredCloseTimeout(); t != nil {
-		f.deferred = t.AsDuration()
 	}
 	if s := int(c.GetStatusOnError().GetCode()); s >= http.StatusBadRequest && s <= 599 {
 		f.errorStatus = s

@@ -17,7 +17,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
 )
@@ -84,19 +83,12 @@ func (c *conversation) after(err error, given bool) filter.Action {
 
 // describe notes what the service is told beside the message: the goroutines of bodies cannot look at the request.
 func (c *conversation) describe(s side) {
-	c.context[s] = &corev3.Metadata{}
-	for _, name := range c.tell {
-		m := c.x.Metadata.Struct(name)
-		if m == nil {
-			m = c.x.Conn.Metadata.Struct(name)
+	c.context[s] = consult.Metadata(c.tell, func(name string) *structpb.Struct {
+		if m := c.x.Metadata.Struct(name); m != nil {
+			return m
 		}
-		if m != nil {
-			if c.context[s].FilterMetadata == nil {
-				c.context[s].FilterMetadata = map[string]*structpb.Struct{}
-			}
-			c.context[s].FilterMetadata[name] = m
-		}
-	}
+		return c.x.Conn.Metadata.Struct(name)
+	})
 	c.facts[s] = c.attributes[s].of(c.x.Record, c.x.Response)
 }
 

@@ -19,6 +19,7 @@
 package ratelimit
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -65,14 +66,11 @@ const defaultTimeout = 20 * time.Millisecond
 
 func compile(name string, c *limitv3.RateLimit, o Options) (filter.HTTP, error) {
 	f := &httpFilter{
-		Options: o, name: name, domain: c.GetDomain(), stage: c.GetStage(), requests: c.GetRequestType(), timeout: defaultTimeout,
+		Options: o, name: name, domain: c.GetDomain(), stage: c.GetStage(), requests: c.GetRequestType(), timeout: consult.Duration(c.GetTimeout(), defaultTimeout),
 		enabled: consult.NewShare(c.GetFilterEnabled(), consult.All), enforced: consult.NewShare(c.GetFilterEnforced(), consult.All),
-		status: http.StatusTooManyRequests, errorStatus: http.StatusInternalServerError,
+		status: http.StatusTooManyRequests, errorStatus: cmp.Or(int(c.GetStatusOnError().GetCode()), http.StatusInternalServerError),
 		tellLimit: c.GetEnableXRatelimitHeaders() == limitv3.RateLimit_DRAFT_VERSION_03, retryAfter: c.GetEnableRetryAfterHeader(),
-		mark: !c.GetDisableXEnvoyRatelimitedHeader(), namespace: "envoy.filters.http.ratelimit", prefix: c.GetStatPrefix(),
-	}
-	if t := c.GetTimeout(); t != nil {
-		f.timeout = t.AsDuration()
+		mark: !c.GetDisableXEnvoyRatelimitedHeader(), namespace: cmp.Or(c.GetMetadataNamespace(), "envoy.filters.http.ratelimit"), prefix: c.GetStatPrefix(),
 	}
 	if c.GetFailureModeDeny() {
 		f.deny = consult.All
@@ -81,14 +79,8 @@ func compile(name string, c *limitv3.RateLimit, o Options) (filter.HTTP, error) 
 	if code := c.GetRateLimitedStatus().GetCode(); code >= http.StatusBadRequest {
 		f.status = int(code)
 	}
-	if code := c.GetStatusOnError().GetCode(); code != 0 {
-		f.errorStatus = int(code)
-	}
 	if c.GetRateLimitedAsResourceExhausted() {
 		f.grpc = telemetry.GRPC(8)
-	}
-	if n := c.GetMetadataNamespace(); n != "" {
-		f.namespace = n
 	}
 	if f.prefix != "" {
 		f.prefix += "."
@@ -194,9 +186,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		f.count("failure_mode_allowed", q.cluster)
 		return filter.Continue
 	}
-	if a.GetDynamicMetadata() != nil {
-		x.Metadata.Merge(f.namespace, a.GetDynamicMetadata())
-	}
+	x.Metadata.Merge(f.namespace, a.GetDynamicMetadata())
 	over := a.GetOverallCode() == servicev3.RateLimitResponse_OVER_LIMIT
 	headers := f.headers(a, q.descriptors, over)
 	if !over {
@@ -254,11 +244,8 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // Finish counts what is counted when a request is over.
 func (f *httpFilter) Finish(x *filter.Exchange) {
 	k, ok := x.Local(f).(*kept)
-	if !ok {
-		return
-	}
 	x.SetLocal(f, nil)
-	if k.later {
+	if ok && k.later {
 		f.settle(x)
 	}
 }

@@ -1,6 +1,7 @@
 package ratelimit
 
 import (
+	"cmp"
 	"context"
 	"strconv"
 	"strings"
@@ -123,10 +124,7 @@ func (f *httpFilter) settle(x *filter.Exchange) {
 		f.open.Add(-1)
 		return
 	}
-	q, timeout := about.message(x), f.timeout
-	if timeout == 0 {
-		timeout = settleTimeout
-	}
+	q, timeout := about.message(x), cmp.Or(f.timeout, settleTimeout)
 	go func() {
 		defer f.open.Add(-1)
 		ctx, cancel := context.WithTimeout(context.Background(), timeout)
@@ -142,9 +140,7 @@ func (f *httpFilter) note(err error) {
 // headers are those that the answer adds to the response, whatever it says.
 func (f *httpFilter) headers(a *servicev3.RateLimitResponse, descriptors []route.Descriptor, over bool) (list []string) {
 	for _, h := range a.GetResponseHeadersToAdd() {
-		if name := strings.ToLower(h.GetKey()); consult.Sendable(name, consult.Text(h)) {
-			list = append(list, name, consult.Text(h))
-		}
+		list = consult.AppendLine(list, h.GetKey(), consult.Text(h))
 	}
 	if over && f.mark {
 		list = append(list, "x-envoy-ratelimited", "true")
