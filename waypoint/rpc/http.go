@@ -70,14 +70,8 @@ func post(up message.Stream, q *message.Head, body []byte, a *message.Head) ([]b
 	if err != nil {
 		return nil, err
 	}
-	for {
-		end, err := up.ReadHead(a)
-		if err != nil || end {
-			return nil, err
-		}
-		if !a.Informational() {
-			break
-		}
+	if end, err := finalHead(up, a); err != nil || end {
+		return nil, err
 	}
 	if a.Upgrade != "" {
 		return nil, errors.New("the answer changes the protocol")

@@ -14,7 +14,6 @@ import (
 	"fmt"
 	"io"
 	"math"
-	"net/http"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -221,11 +220,11 @@ func frame(buf []byte, m proto.Message) ([]byte, error) {
 	return b, nil
 }
 
-// errOldHTTP: gRPC is not possible.
-var errOldHTTP = errors.New("it does not speak HTTP/2, which gRPC needs; set http2_protocol_options")
-
 // begin writes the head of a call, and its first message.
 func (s *Service) begin(up message.Stream, h *message.Head, body []byte) error {
+	if up.Version() != message.HTTP2 {
+		return errors.New("it does not speak HTTP/2, which gRPC needs; set http2_protocol_options")
+	}
 	h.Fields.AppendID(header.ContentType, "application/grpc")
 	h.Fields.Append("te", "trailers")
 	for i := 0; i < len(s.Metadata); i += 2 {
@@ -234,32 +233,29 @@ func (s *Service) begin(up message.Stream, h *message.Head, body []byte) error {
 	if err := up.WriteHead(h, false); err != nil {
 		return err
 	}
-	if len(body) == 0 {
-		return nil
-	}
-	_, err := up.Write(body)
-	return err
+	return write(up, body)
 }
 
-// readHead waits for the head of the answer. end: there are no messages; the status was that of a call that went well.
-func readHead(up message.Stream, h *message.Head) (end bool, err error) {
+// write sends bytes of a body at once, with a head that waits.
+func write(up message.Stream, b []byte) error {
+	if len(b) > 0 {
+		if _, err := up.Write(b); err != nil {
+			return err
+		}
+	}
+	return up.Flush()
+}
+
+// finalHead waits for the head of the answer, past informational ones. end: no body follows.
+func finalHead(up message.Stream, h *message.Head) (end bool, err error) {
 	for {
-		end, err := up.ReadHead(h)
-		switch {
-		case err != nil:
-			return false, err
-		case h.Informational():
-		case h.Status != http.StatusOK:
-			return false, fmt.Errorf("HTTP status %d", h.Status)
-		case end:
-			return true, status(&h.Fields)
-		default:
-			return false, nil
+		if end, err = up.ReadHead(h); err != nil || !h.Informational() {
+			return end, err
 		}
 	}
 }
 
-// status reads grpc-status. nil: the call went well.
+// status reads grpc-status. io.EOF: the call went well.
 func status(f *header.Fields) error {
 	if f == nil || !f.Has(header.GRPCStatus) {
 		return errors.New("an answer without grpc-status")
@@ -269,7 +265,7 @@ func status(f *header.Fields) error {
 		return fmt.Errorf("grpc-status: %w", err)
 	}
 	if code == 0 {
-		return nil
+		return io.EOF
 	}
 	return &StatusError{Code: int(code), Message: f.Value(header.GRPCMessage)}
 }

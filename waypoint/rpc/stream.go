@@ -45,12 +45,7 @@ func (s *Service) Open(ctx context.Context, clusters *cluster.Manager, method st
 	if err != nil {
 		return nil, explain(ctx, s.Cluster, err)
 	}
-	if err = errOldHTTP; l.lease.Stream.Version() == message.HTTP2 {
-		if err = s.begin(l.lease.Stream, h, body); err == nil {
-			err = l.lease.Stream.Flush()
-		}
-	}
-	if err != nil {
+	if err := s.begin(l.lease.Stream, h, body); err != nil {
 		l.end(err)
 		return nil, explain(ctx, s.Cluster, err)
 	}
@@ -62,9 +57,7 @@ func (s *Stream) Send(m proto.Message) (err error) {
 	if s.out, err = frame(s.out, m); err != nil {
 		return err
 	}
-	if _, err = s.line.lease.Stream.Write(s.out); err == nil {
-		err = s.line.lease.Stream.Flush()
-	}
+	err = write(s.line.lease.Stream, s.out)
 	if cap(s.out) > maxKept {
 		s.out = nil
 	}
@@ -91,19 +84,21 @@ func (s *Stream) Receive(m proto.Message) error {
 
 // Head waits for the head of the answer. Its errors are those of Receive, which waits for it, too.
 func (s *Stream) Head() (*message.Head, error) {
-	if s.head == nil {
-		h := &message.Head{}
-		end, err := readHead(s.line.lease.Stream, h)
-		if err == nil && end {
-			err = io.EOF
-		}
-		if err != nil {
-			s.ended = err
-			return nil, err
-		}
+	if s.head != nil {
+		return s.head, nil
+	}
+	h := &message.Head{}
+	switch end, err := finalHead(s.line.lease.Stream, h); {
+	case err != nil:
+		s.ended = err
+	case h.Status != http.StatusOK:
+		s.ended = fmt.Errorf("HTTP status %d", h.Status)
+	case end:
+		s.ended = status(&h.Fields)
+	default:
 		s.head = h
 	}
-	return s.head, nil
+	return s.head, s.ended
 }
 
 // Trailer are the trailers of an answer that has ended; nil: there are none.
@@ -116,10 +111,7 @@ func (s *Stream) receive(m proto.Message) error {
 	}
 	var head [prefix]byte
 	if _, err := io.ReadFull(up, head[:]); err == io.EOF {
-		if err := status(up.Trailer()); err != nil {
-			return err
-		}
-		return io.EOF
+		return status(up.Trailer())
 	} else if err != nil {
 		return err
 	}
