@@ -200,7 +200,7 @@ func (c *call) begin(status int) {
 	case c.passed == nil:
 	case c.runs && c.got != nil && !c.over:
 		c.started = true
-		c.pause(heads, nil)
+		c.pause(nil)
 	default:
 		c.early = true
 	}
@@ -220,7 +220,7 @@ func (w *writer) Write(p []byte) (int, error) {
 		}
 		c.own = append(c.own, p...)
 	case len(p) > 0:
-		c.pause(gives, p)
+		c.pause(p)
 	}
 	return len(p), nil
 }

@@ -59,12 +59,6 @@ func (c *requestContext) Value(key any) any {
 	return nil
 }
 
-// callOf returns the call that a context belongs to; nil: none.
-func callOf(ctx context.Context) *call {
-	c, _ := ctx.Value(callKey{}).(*call)
-	return c
-}
-
 func (c *requestContext) cancel() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -86,16 +86,19 @@ type hooks struct {
 	extend.Hooks
 }
 
+// guard is deferred, and answers the request if the hook has panicked.
+func (h *hooks) guard(x *filter.Exchange, a *filter.Action) {
+	if v := recover(); v != nil {
+		h.logPanic(&mishap{v, debug.Stack()})
+		*a = x.Reply(h.panicked())
+	}
+}
+
 func (h *hooks) Request(x *filter.Exchange) (a filter.Action) {
 	if h.Hooks.Request == nil {
 		return filter.Continue
 	}
-	defer func() {
-		if v := recover(); v != nil {
-			h.logPanic(&mishap{v, debug.Stack()})
-			a = x.Reply(h.panicked())
-		}
-	}()
+	defer h.guard(x, &a)
 	r := h.Hooks.Request(h.seen(x))
 	if r == nil {
 		return filter.Continue
@@ -115,12 +118,7 @@ func (h *hooks) Request(x *filter.Exchange) (a filter.Action) {
 type both struct{ hooks }
 
 func (h *both) Response(x *filter.Exchange) {
-	defer func() {
-		if v := recover(); v != nil {
-			h.logPanic(&mishap{v, debug.Stack()})
-			x.Reply(h.panicked())
-		}
-	}()
+	defer h.guard(x, new(filter.Action))
 	r := &extend.Response{Message: head{x.Response}, Status: x.Response.Status}
 	h.Hooks.Response(h.seen(x), r)
 	if r.Status != x.Response.Status && r.Status >= http.StatusOK && r.Status <= 599 {

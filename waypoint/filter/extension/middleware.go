@@ -49,7 +49,7 @@ type call struct {
 	// mu guards the rest against goroutines of the middleware's own.
 	mu    sync.Mutex
 	turn  sync.Cond // tells of runs and returned
-	yield func(step) bool
+	yield func(paused bool) bool
 
 	runs     bool // the request waits for the middleware
 	returned bool // the middleware has
@@ -96,7 +96,7 @@ func (m *middleware) Request(x *filter.Exchange) filter.Action {
 }
 
 // run is the middleware's side of the call, from its beginning to its end.
-func (c *call) run(yield func(step) bool) {
+func (c *call) run(yield func(paused bool) bool) {
 	c.yield, c.runs = yield, true
 	defer func() {
 		v := recover()
@@ -121,8 +121,8 @@ func (c *call) run(yield func(step) bool) {
 // next is the handler that every middleware of the proxy gets: the endpoint, with the rest of the waypoint before it.
 func next(w http.ResponseWriter, r *http.Request) {
 	ctx := r.Context()
-	c := callOf(ctx)
-	if c == nil {
+	c, ok := ctx.Value(callKey{}).(*call)
+	if !ok {
 		panic("extend: the request that next gets has not the context of the one that came")
 	}
 	if _, bounded := ctx.Deadline(); bounded {
@@ -149,7 +149,7 @@ func (c *call) ask(r *http.Request, direct bool) (got *answer, passes bool) {
 		return nil, false
 	}
 	c.passed, c.direct, c.early = r, direct, c.status != 0
-	c.pause(asks, nil)
+	c.pause(nil)
 	if c.early || c.returned {
 		return nil, c.early
 	}

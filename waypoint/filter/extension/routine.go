@@ -9,15 +9,15 @@ import (
 
 // routine is a coroutine that runs a middleware for one request after the other: to begin one for each would cost as much as all else.
 type routine struct {
-	next func() (step, bool)
+	next func() (paused, ok bool) // not paused: the middleware has returned
 	stop func()
 	call *call // nil while it rests
 }
 
 func newRoutine() *routine {
 	r := &routine{}
-	r.next, r.stop = iter.Pull(func(yield func(step) bool) {
-		for r.call.run(yield); yield(ends); r.call.run(yield) {
+	r.next, r.stop = iter.Pull(func(yield func(paused bool) bool) {
+		for r.call.run(yield); yield(false); r.call.run(yield) {
 		}
 	})
 	return r
@@ -61,22 +61,12 @@ func (all routines) end() {
 	}
 }
 
-// step is where a middleware stops.
-type step uint8
-
-const (
-	asks  step = iota // it wants the answer of next, or has nothing to say any more until the request is over
-	heads             // the head of the answer to the client is there
-	gives             // a piece of its body is
-	ends              // it has returned
-)
-
 // resume lets the middleware go on, up to where it stops. more: it has not returned.
 func (c *call) resume() (more bool) {
 	if c.routine == nil {
 		return false
 	}
-	if s, _ := c.routine.next(); s != ends {
+	if paused, _ := c.routine.next(); paused {
 		return true
 	}
 	c.m.routines.rest(c.routine)
@@ -86,7 +76,7 @@ func (c *call) resume() (more bool) {
 
 // pause lets the request go on, with a piece of the body perhaps, until it resumes the middleware. Any goroutine of the middleware's may, but one at a time: a
 // coroutine has room for one that waits. The caller holds mu.
-func (c *call) pause(s step, piece []byte) {
+func (c *call) pause(piece []byte) {
 	for !c.runs && !c.returned {
 		c.turn.Wait()
 	}
@@ -95,7 +85,7 @@ func (c *call) pause(s step, piece []byte) {
 	}
 	c.runs, c.piece = false, piece
 	c.mu.Unlock()
-	c.yield(s)
+	c.yield(true)
 	c.mu.Lock()
 	c.runs = true
 	c.turn.Broadcast()
