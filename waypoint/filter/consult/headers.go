@@ -79,14 +79,11 @@ func Clean(s string) string {
 		return s
 	}
 	var b strings.Builder
-	for i := 0; i < len(s); {
-		_, n := utf8.DecodeRuneInString(s[i:])
-		if n == 1 && s[i] >= utf8.RuneSelf {
-			b.WriteByte('!')
-		} else {
-			b.WriteString(s[i : i+n])
+	for i, r := range s {
+		if r == utf8.RuneError && !strings.HasPrefix(s[i:], "\uFFFD") {
+			r = '!'
 		}
-		i += n
+		b.WriteRune(r)
 	}
 	return b.String()
 }

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -24,12 +25,7 @@ var metadata = [...]netip.Addr{
 
 func forbidden(a netip.Addr) bool {
 	a = a.Unmap().WithZone("")
-	for _, m := range metadata {
-		if a == m {
-			return true
-		}
-	}
-	return a.IsLinkLocalUnicast() || a.IsLinkLocalMulticast()
+	return slices.Contains(metadata[:], a) || a.IsLinkLocalUnicast() || a.IsLinkLocalMulticast()
 }
 
 // dialer dials whatever is not forbidden. The address is looked at after names have been resolved, just before the connection is made.

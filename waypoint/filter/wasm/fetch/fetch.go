@@ -8,6 +8,7 @@
 package fetch
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -64,10 +65,7 @@ func (f *Fetcher) Module(ctx context.Context, s Source) ([]byte, error) {
 	if s.Timeout <= 0 {
 		s.Timeout = 30 * time.Second
 	}
-	pause := f.Pause
-	if pause <= 0 {
-		pause = 500 * time.Millisecond
-	}
+	pause := cmp.Or(f.Pause, 500*time.Millisecond)
 	client := &http.Client{Transport: dialer(f.insecure(u.Host))}
 	defer client.CloseIdleConnections()
 	for try := 1; ; try++ {
