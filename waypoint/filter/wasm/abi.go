@@ -170,20 +170,12 @@ func give[T string | []byte](in *instance, b T, atAt, lengthAt uint64) result {
 	return in.put32(lengthAt, length)
 }
 
-// of is the request that the plugin means; nil: itself.
-func (in *instance) of() *stream {
-	if in.chosen {
-		return in.effective
-	}
-	return in.current
-}
-
 func setEffective(in *instance, a []uint64) result {
 	s := in.streams[uint32(a[0])] //nolint:gosec // it has 32 bits
 	if s == nil && a[0] != rootID {
 		return statusBadArgument
 	}
-	in.effective, in.chosen = s, true
+	in.current = s
 	return statusOK
 }
 

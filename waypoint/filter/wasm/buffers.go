@@ -15,7 +15,7 @@ const (
 func bufferOf(in *instance, which uint64) (b *[]byte, body bool) {
 	switch which {
 	case bufferRequestBody, bufferResponseBody:
-		if s := in.of(); s != nil {
+		if s := in.current; s != nil {
 			return s.sides[which].body, true
 		}
 	case bufferCallBody, bufferGRPCReceive:

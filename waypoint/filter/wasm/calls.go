@@ -99,7 +99,7 @@ func httpCall(in *instance, a []uint64) result {
 	if q.Method == "" || q.Path == "" || q.Authority == "" || !consult.Valid(q.Method, q.Path+q.Authority) {
 		return statusBadArgument
 	}
-	if s := in.of(); s != nil && s.here {
+	if s := in.current; s != nil && s.here {
 		s.x.Trace(q)
 	}
 	body := bytes.Clone(in.bytes(a[4], a[5]))

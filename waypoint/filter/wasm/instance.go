@@ -109,9 +109,7 @@ type instance struct {
 	spent     int       // of maxWork, in the call under way
 	lastID    uint32
 	streams   map[uint32]*stream
-	current   *stream // of the event under way; nil: the root context
-	effective *stream // that the plugin has chosen in its place
-	chosen    bool
+	current   *stream              // that the plugin means: that of the event under way, unless it has chosen another; nil: itself
 	dialogues map[uint64]*dialogue // gRPC calls that are under way, by their numbers
 	answer    *answer              // to a call of the plugin's, which it is told of
 	config    []byte               // that it may read now, with which of the two
@@ -212,10 +210,10 @@ func (in *instance) run(s *stream, e event, args ...uint64) (uint32, error) {
 	}
 	in.slices.Set(maxSlices)
 	in.spent = 0
-	in.current, in.effective, in.chosen = s, nil, false
+	in.current = s
 	copy(in.stack[:], args)
 	err := f.CallWithStack(in, in.stack[:])
-	in.current, in.effective, in.chosen = nil, nil, false
+	in.current = nil
 	if err != nil {
 		err = in.explain(err)
 		in.spoil()

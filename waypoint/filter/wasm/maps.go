@@ -23,7 +23,7 @@ const (
 
 // mapOf finds a map, whose Fields are nil if it is not there now. fixed: it can be read only.
 func mapOf(in *instance, which uint64) (m consult.Headers, fixed bool) {
-	switch s := in.of(); {
+	switch s := in.current; {
 	case which == mapCallHeaders, which == mapGRPCInitialMetadata:
 		return consult.Of(in.brought().head), true
 	case which == mapCallTrailers, which == mapGRPCTrailingMetadata:
@@ -50,7 +50,7 @@ func changed(in *instance, which uint64) (consult.Headers, bool) {
 		return m, false
 	}
 	in.spend(m.Fields.Len()) // each change looks at all lines
-	if s := in.of(); which == mapRequestHeaders && s.here {
+	if s := in.current; which == mapRequestHeaders && s.here {
 		s.x.ClearRoute()
 	}
 	m.Length = true

@@ -33,7 +33,7 @@ func (in *instance) property(path []string) ([]byte, bool) {
 	case "listener_direction":
 		return binary.LittleEndian.AppendUint64(nil, 1), true // INBOUND
 	}
-	s := in.of()
+	s := in.current
 	if s == nil {
 		if path[0] == "node" && in.p.h.CEL != nil {
 			return in.p.h.CEL.Raw(nil, path...)
@@ -68,7 +68,7 @@ func (in *instance) property(path []string) ([]byte, bool) {
 func setProperty(in *instance, a []uint64) result {
 	path := in.bytes(a[0], a[1])
 	value := in.bytes(a[2], a[3])
-	s := in.of()
+	s := in.current
 	if s == nil {
 		return statusNotFound
 	}

@@ -4,7 +4,7 @@ import "github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 
 // goOn is proxy_continue_stream: a message that the plugin has paused goes on.
 func goOn(in *instance, a []uint64) result {
-	s, which := in.of(), a[0]
+	s, which := in.current, a[0]
 	switch {
 	case which > 3:
 		return statusBadArgument
@@ -19,7 +19,7 @@ func goOn(in *instance, a []uint64) result {
 
 // closeStream ends the request without an answer.
 func closeStream(in *instance, a []uint64) result {
-	s, which := in.of(), a[0]
+	s, which := in.current, a[0]
 	switch {
 	case which > 3:
 		return statusBadArgument
@@ -31,7 +31,7 @@ func closeStream(in *instance, a []uint64) result {
 }
 
 func clearRoute(in *instance, _ []uint64) result {
-	if s := in.of(); s != nil && s.here && !s.logging {
+	if s := in.current; s != nil && s.here && !s.logging {
 		s.x.ClearRoute()
 	}
 	return statusOK
@@ -47,7 +47,7 @@ func answerItself(in *instance, a []uint64) result {
 	if !ok || status < 200 || status > 599 {
 		return statusBadArgument
 	}
-	s := in.of()
+	s := in.current
 	if s == nil || s.logging || s.over {
 		return statusOK // Envoy says so, too
 	}
