@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
@@ -92,10 +91,9 @@ type names struct{ upper, lowered texts }
 func (n *names) canonical(name string) string { return n.upper.find(name, http.CanonicalHeaderKey) }
 func (n *names) lower(name string) string     { return n.lowered.find(name, strings.ToLower) }
 
-// texts remembers what has become of texts.
+// texts remembers what has become of texts. The map is not changed, but replaced.
 type texts struct {
-	known atomic.Pointer[map[string]string] // which is not changed, but replaced
-	mu    sync.Mutex                        // held by who does that
+	known atomic.Pointer[map[string]string]
 }
 
 // maxNames bounds them: clients choose names, too.
@@ -111,14 +109,11 @@ func (t *texts) find(name string, change func(string) string) string {
 			return change(name)
 		}
 	}
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	more := map[string]string{}
-	if known = t.known.Load(); known != nil {
+	name = strings.Clone(name) // it may be a part of a longer text
+	more := map[string]string{name: change(name)}
+	if known != nil {
 		maps.Copy(more, *known)
 	}
-	name = strings.Clone(name) // it may be a part of a longer text
-	more[name] = change(name)
-	t.known.Store(&more)
+	t.known.CompareAndSwap(known, &more) // if somebody else was faster, it is remembered the next time
 	return more[name]
 }
