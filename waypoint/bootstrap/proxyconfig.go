@@ -131,7 +131,6 @@ var proxyConfigFate = map[string]struct {
 }{
 	"service_cluster":                     {},
 	"tracing_service_name":                {},
-	"drain_duration":                      {},
 	"termination_drain_duration":          {},
 	"discovery_address":                   {},
 	"proxy_admin_port":                    {},
@@ -156,6 +155,7 @@ var proxyConfigFate = map[string]struct {
 	"sds":                                 {why: "not used by Istio any more"},
 	"gateway_topology":                    {why: "reaches istiod in PROXY_CONFIG; a waypoint trusts no hops by itself"},
 	"tracing":                             {why: "sampling and custom tags take effect through istiod; a collector named here is not used, declare it as an extensionProvider and enable it with Telemetry", loud: true},
+	"drain_duration":                      {why: "what is under way when the configuration changes has 45 seconds to finish", loud: true},
 	"zipkin_address":                      {why: "declare the collector as an extensionProvider and enable it with Telemetry", loud: true},
 	"statsd_udp_address":                  {why: "metrics are served for Prometheus only", loud: true},
 	"envoy_metrics_service_address":       {why: "metrics are served for Prometheus only", loud: true},

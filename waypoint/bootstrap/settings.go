@@ -163,7 +163,9 @@ func (b *Bootstrap) newStats(rep *reports) Stats {
 		EvictionInterval: interval("statsEvictionInterval"),
 		LocalhostOnly:    b.ProxyConfig.GetProxyMetadata()["METRICS_LOCALHOST_ACCESS_ONLY"] == "true",
 	}
-	interval("statsFlushInterval") // only checked: a scrape sees the values of its moment
+	if flush := interval("statsFlushInterval"); flush != 0 {
+		rep.add(false, "annotation "+prefix+"statsFlushInterval", flush.String(), "a scrape sees the values of its moment")
+	}
 	if v := b.Annotations[prefix+"statsHistogramBuckets"]; v != "" && json.Unmarshal([]byte(v), &s.Buckets) != nil {
 		bad("statsHistogramBuckets", "is not a JSON object of prefix to bounds; the default buckets are used")
 	}
