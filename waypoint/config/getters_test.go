@@ -34,13 +34,10 @@ func TestHonouredFieldsAreReadWhereTheirLinesSay(t *testing.T) {
 	l := load(t)
 	for _, path := range slices.Sorted(maps.Keys(fields.Load().Rules)) {
 		r := fields.Load().Rules[path]
-		if r.Class != fields.Honoured && r.CompiledTo == "" || strings.HasPrefix(path, "struct:") {
+		if r.Class != fields.Honoured || strings.HasPrefix(path, "struct:") {
 			continue
 		}
-		where := r.CompiledTo
-		if where == "" {
-			where, _, _ = strings.Cut(r.Why, ": ")
-		}
+		where, _, _ := strings.Cut(r.Why, ": ")
 		where, _, _ = strings.Cut(where, " + ")
 		if where == "fields" {
 			if fd := descriptor(t, path[:strings.LastIndexByte(path, '.')]).Fields().ByName(protoreflect.Name(path[strings.LastIndexByte(path, '.')+1:])); fd.Message() == nil {

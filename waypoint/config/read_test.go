@@ -26,24 +26,12 @@ func TestHonouredFieldsAreRead(t *testing.T) {
 		return false
 	}
 	unread := map[string][]string{}
-	hooks := map[string]bool{}
 	for path, r := range fields.Load().Rules {
-		needs := r.CompiledTo
-		if needs == "" {
-			needs, _, _ = strings.Cut(r.Why, ": ")
-		}
+		needs, _, _ := strings.Cut(r.Why, ": ")
 		for i, id := range strings.Split(needs, " + ") {
-			hooks[id] = hooks[id] || i > 0
 			if r.Class == fields.Honoured && strings.Count(id, ".") == 2 && !read(id, i > 0) {
 				unread[id] = append(unread[id], path)
 			}
-		}
-	}
-	for id := range fields.Load().Pending {
-		if _, ok := hooks[id]; !ok {
-			t.Errorf("pending %s: no line needs it", id)
-		} else if read(id, hooks[id]) {
-			t.Errorf("%s is read by now: take its pending line out of fields.txt", id)
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(unread)) {

@@ -8,6 +8,7 @@ import (
 	_ "embed"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 
@@ -45,8 +46,6 @@ type Rule struct {
 	Path  string
 	Class Class
 	Why   string
-	// CompiledTo is the identifiers that the line names, where a pending line has taken the place of Class and Why.
-	CompiledTo string
 	// Elsewhere: who compiles the field refuses what it concerns, which may be less than the chain.
 	Elsewhere bool
 	// Whole: what is in the message is the business of who honours it.
@@ -60,8 +59,6 @@ type Table struct {
 	Rules map[string]*Rule // by path
 	// Types are extensions that one line decides about, by the type of their configuration.
 	Types map[string]*Rule
-	// Pending are identifiers that nobody reads yet; Path is the identifier.
-	Pending map[string]*Rule
 	// Messages are those that have a section, by name.
 	Messages map[string]bool
 	// secure are prefixes of message names whose unlisted fields are refused.
@@ -95,108 +92,84 @@ func (t *Table) Of(fd protoreflect.FieldDescriptor) *Rule {
 //
 //	[message]
 //	field, field = VALUE | class | where or why
-//	pending | identifier | class | why
 //	secure | prefix
 //	whole | message | class | why
 //
 // A rule's path is the message's full name, a dot and the field. Types that are known as TypedStruct only begin with "struct:".
 func parse(text string) (*Table, error) {
-	t := &Table{Rules: map[string]*Rule{}, Types: map[string]*Rule{}, Messages: map[string]bool{}, Pending: map[string]*Rule{}}
+	t := &Table{Rules: map[string]*Rule{}, Types: map[string]*Rule{}, Messages: map[string]bool{}}
 	message := ""
 	for i, line := range strings.Split(text, "\n") {
-		line = strings.TrimSpace(line)
-		if line == "" || strings.HasPrefix(line, "#") {
-			continue
-		}
-		if name, ok := strings.CutPrefix(line, "["); ok {
-			message = strings.TrimSuffix(name, "]")
-			if t.Messages[message] {
-				return nil, fmt.Errorf("fields.txt:%d: [%s] is there twice", i+1, message)
+		var err error
+		switch line = strings.TrimSpace(line); {
+		case line == "" || line[0] == '#':
+		case line[0] == '[':
+			if message = strings.Trim(line, "[]"); t.Messages[message] {
+				err = fmt.Errorf("[%s] is there twice", message)
 			}
 			t.Messages[message] = true
-			continue
+		case strings.HasPrefix(line, "secure |"):
+			t.secure = append(t.secure, strings.TrimSpace(strings.TrimPrefix(line, "secure |")))
+		case strings.HasPrefix(line, "whole |"):
+			err = t.addWhole(strings.TrimPrefix(line, "whole |"))
+		default:
+			err = t.addFields(message, line)
 		}
-		cols := strings.SplitN(line, "|", 3)
-		for k := range cols {
-			cols[k] = strings.TrimSpace(cols[k])
-		}
-		if len(cols) == 2 && cols[0] == "secure" {
-			t.secure = append(t.secure, cols[1])
-			continue
-		}
-		if p, ok := strings.CutPrefix(line, "pending |"); ok {
-			if err := addWhole(t.Pending, p); err != nil {
-				return nil, fmt.Errorf("fields.txt:%d: %w", i+1, err)
-			}
-			continue
-		}
-		if p, ok := strings.CutPrefix(line, "whole |"); ok {
-			if err := addWhole(t.Types, p); err != nil {
-				return nil, fmt.Errorf("fields.txt:%d: %w", i+1, err)
-			}
-			continue
-		}
-		if len(cols) != 3 || cols[2] == "" {
-			return nil, fmt.Errorf("fields.txt:%d: want field | class | where or why", i+1)
-		}
-		class, err := parseClass(cols[1])
 		if err != nil {
 			return nil, fmt.Errorf("fields.txt:%d: %w", i+1, err)
-		}
-		for _, field := range strings.Split(cols[0], ",") {
-			r := &Rule{Path: message + "." + strings.TrimSpace(field), Class: class, Why: cols[2]}
-			if class == Refused {
-				r.Why, r.Elsewhere = strings.CutPrefix(r.Why, "route: ")
-			}
-			if class == Honoured {
-				r.Why, r.Whole = strings.CutSuffix(r.Why, ": whole")
-				t.suspend(r)
-			}
-			if err := t.enter(r); err != nil {
-				return nil, fmt.Errorf("fields.txt:%d: %w", i+1, err)
-			}
 		}
 	}
 	return t, nil
 }
 
-// suspend takes the honour from a field as long as an identifier that it needs is pending.
-func (t *Table) suspend(r *Rule) {
-	needs := r.Why
-	for _, id := range strings.Split(needs, " + ") {
-		if p := t.Pending[id]; p != nil {
-			r.Class, r.Why, r.CompiledTo = p.Class, p.Why, needs
-			return
-		}
+// parseRule reads the three columns of a line. Path is the first as it stands.
+func parseRule(line string) (Rule, error) {
+	cols := strings.SplitN(line, "|", 3)
+	if len(cols) != 3 || cols[2] == "" {
+		return Rule{}, errors.New("want field | class | where or why")
 	}
+	name := strings.TrimSpace(cols[1])
+	class := slices.Index(classNames[:], name)
+	if class < 0 {
+		return Rule{}, fmt.Errorf("%q is no class", name)
+	}
+	return Rule{Path: strings.TrimSpace(cols[0]), Class: Class(class), Why: strings.TrimSpace(cols[2])}, nil
 }
 
-// addWhole enters a line that is about an identifier or a type as a whole.
-func addWhole(to map[string]*Rule, line string) error {
-	cols := strings.SplitN(line, "|", 3)
-	if len(cols) != 3 {
-		return errors.New("want a name | class | why")
-	}
-	class, err := parseClass(strings.TrimSpace(cols[1]))
+// addWhole enters a line that is about a type as a whole.
+func (t *Table) addWhole(line string) error {
+	r, err := parseRule(line)
 	if err != nil {
 		return err
 	}
-	name := strings.TrimSpace(cols[0])
-	if to[name] != nil {
-		return fmt.Errorf("%s is there twice", name)
+	if t.Types[r.Path] != nil {
+		return fmt.Errorf("%s is there twice", r.Path)
 	}
-	// A filter that is not there is refused by name when the chain is compiled.
-	to[name] = &Rule{Path: name, Class: class, Why: strings.TrimSpace(cols[2]), Elsewhere: true}
+	r.Elsewhere = true // a filter that is not there is refused by name when the chain is compiled
+	t.Types[r.Path] = &r
 	return nil
 }
 
-func parseClass(s string) (Class, error) {
-	for c, name := range classNames {
-		if s == name {
-			return Class(c), nil
+// addFields enters a line that is about fields of a message.
+func (t *Table) addFields(message, line string) error {
+	all, err := parseRule(line)
+	if err != nil {
+		return err
+	}
+	switch all.Class {
+	case Refused:
+		all.Why, all.Elsewhere = strings.CutPrefix(all.Why, "route: ")
+	case Honoured:
+		all.Why, all.Whole = strings.CutSuffix(all.Why, ": whole")
+	}
+	for field := range strings.SplitSeq(all.Path, ",") {
+		r := all
+		r.Path = message + "." + strings.TrimSpace(field)
+		if err := t.enter(&r); err != nil {
+			return err
 		}
 	}
-	return 0, fmt.Errorf("%q is no class", s)
+	return nil
 }
 
 func (t *Table) enter(r *Rule) error {

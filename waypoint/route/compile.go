@@ -261,7 +261,7 @@ func (c *compiler) audit(m protoreflect.Message, path string) error {
 		case rule.Class == fields.Refused && rule.Elsewhere: // otherwise it refuses more than routes
 			c.note(here, "is not supported; requests for it are refused")
 			refused = append(refused, errors.New(here+" is not supported"))
-		case rule.Class == fields.Reported && rule.CompiledTo == "": // else this package does its part
+		case rule.Class == fields.Reported:
 			c.note(here, "is not honoured")
 		case rule.Class != fields.Honoured || rule.Whole, f.Name() == "virtual_hosts", f.Name() == "routes", f.IsMap(), !ofRoutes(f.Message()):
 		case f.IsList():
