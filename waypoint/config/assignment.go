@@ -141,7 +141,7 @@ func (c *Checker) assignment(v *validator, name string, raw []byte) (*assignment
 
 func (c *Checker) goodAssignment(name string, a *assignment) bool {
 	v := &validator{walkable: c.walkable}
-	v.resource(TypeEndpoint, name, a.ClusterLoadAssignment)
+	v.resource(name, a.ClusterLoadAssignment)
 	for _, s := range a.endpoints {
 		h := c.hash(goodEndpoint, s.digest[:])
 		if c.known(h) {
@@ -152,8 +152,7 @@ func (c *Checker) goodAssignment(name string, a *assignment) bool {
 			return false
 		}
 		v.endpoint(func() string { return "" }, ep, false)
-		v.rules(ep)
-		v.walk(ep.ProtoReflect())
+		v.check(ep)
 		if len(v.errs) > 0 {
 			return false
 		}

@@ -136,7 +136,7 @@ func TestBadEndpointOfALargeService(t *testing.T) {
 		Address: &corev3.Address_SocketAddress{SocketAddress: &corev3.SocketAddress{Address: "a name", PortSpecifier: &corev3.SocketAddress_PortValue{PortValue: 80}}}}}}
 	check := NewChecker()
 	for range 2 { // the good ones are known the second time
-		problems := check.Check(TypeEndpoint, hello5000, serialise(t, cla).Raw)
+		problems := check.check(TypeEndpoint, hello5000, serialise(t, cla).Raw)
 		if len(problems) != 1 || !strings.HasPrefix(problems[0].Field, "endpoints[1].lb_endpoints[4].endpoint.address") {
 			t.Errorf("%v", problems)
 		}

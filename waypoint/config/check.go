@@ -12,11 +12,10 @@ import (
 
 	matcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
-	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
-// Checker says of serialised resources what [Validate] says of messages, and remembers the parts that it found good: at 10,000
+// Checker says what Envoy would not accept of serialised resources, and remembers the parts that it found good: at 10,000
 // services one listener has 10,000 chains, of which a push changes one, and which differ in little else than their routes.
 //
 // A part is remembered by a hash of its bytes (maphash, with a seed of this process), and what has the hash of a good part is
@@ -89,23 +88,18 @@ const (
 
 var errNotCompiled = errors.New("resources of this type have no meaning here")
 
-// Check returns the problems of a resource as it came; none: it is good.
-func (c *Checker) Check(typeURL, name string, raw []byte) []*Invalid {
-	r, problems := c.Accept(typeURL, name, Resource{Raw: raw}, Resource{})
-	return append(problems, ofChains(r)...)
-}
-
 // ofChains returns what a Checker has against chains of a listener that it has accepted.
 func ofChains(r Resource) (problems []*Invalid) {
 	if r.cut != nil {
 		for i := range r.cut.chains {
-			problems = append(problems, Problems(r.cut.chains[i].invalid)...)
+			own, _ := errors.AsType[invalids](r.cut.chains[i].invalid)
+			problems = append(problems, own...)
 		}
 	}
 	return problems
 }
 
-// Accept is Check for a resource that is to take the place of one that was accepted before, old (its zero: of none). Without problems it
+// Accept checks a resource that is to take the place of one that was accepted before, old (its zero: of none). Without problems it
 // returns the resource for the compiler. A listener is also taken when some of its chains are not good: the compiler refuses these by
 // themselves, so that the others come into force.
 func (c *Checker) Accept(typeURL, name string, r, old Resource) (Resource, []*Invalid) {
@@ -129,17 +123,9 @@ func (c *Checker) Accept(typeURL, name string, r, old Resource) (Resource, []*In
 		return Resource{}, []*Invalid{{Reason: "not a valid " + typeName(typeURL) + ": " + err.Error()}}
 	}
 	if len(v.errs) > 0 {
-		return Resource{}, append(problems(v.errs), ofChains(r)...)
+		return Resource{}, append(v.errs, ofChains(r)...)
 	}
 	return r, nil
-}
-
-func problems(errs []error) []*Invalid {
-	var out []*Invalid
-	for _, e := range errs {
-		out = append(out, Problems(e)...)
-	}
-	return out
 }
 
 // whole checks a resource of which no parts are remembered but its extensions.
@@ -151,7 +137,7 @@ func (c *Checker) whole(v *validator, typeURL, name string, raw []byte) error {
 	if err := proto.Unmarshal(raw, m); err != nil {
 		return err
 	}
-	v.resource(typeURL, name, m)
+	v.resource(name, m)
 	return nil
 }
 
@@ -164,7 +150,7 @@ func (c *Checker) listener(v *validator, name string, r, old Resource) (*listene
 	if err != nil {
 		return nil, err
 	}
-	v.identity(TypeListener, name, l)
+	v.identity(name, l)
 	v.listener(l, len(chains))
 	names := make(map[uint64]struct{}, len(chains))
 	for i := range chains {
@@ -181,11 +167,10 @@ func (c *Checker) listener(v *validator, name string, r, old Resource) (*listene
 	if _, unnamed := names[0]; l.GetFilterChainMatcher() != nil && (unnamed || len(names) < len(chains)) {
 		seen := map[string]bool{}
 		for i := range chains {
-			v.chain(i, string(chainName(chains[i].raw())), true, seen)
+			v.chain(i, string(chainName(chains[i].raw())), seen)
 		}
 	}
-	v.rules(l)
-	v.walk(l.ProtoReflect())
+	v.check(l)
 	return &listenerCut{listener: l, chains: chains}, nil
 }
 
@@ -200,19 +185,18 @@ func (c *Checker) name(chain []byte) uint64 {
 
 // chain checks a chain whose hash is not known.
 func (c *Checker) chain(v *validator, i int, raw []byte, h uint64) error {
-	fc := &listenerv3.FilterChain{}
-	if err := proto.Unmarshal(raw, fc); err != nil {
-		return &Invalid{Field: fmt.Sprintf("filter_chains[%d]", i), Reason: "not a valid FilterChain: " + err.Error()}
+	fc, err := decodeChain(raw)
+	if err != nil {
+		return invalids{{Field: fmt.Sprintf("filter_chains[%d]", i), Reason: err.Error()}}
 	}
 	others := v.errs
+	defer func() { v.errs = others }()
 	v.errs = nil
-	v.wholeChain(i, fc)
-	err := errors.Join(v.errs...)
-	v.errs = others
-	if err == nil {
-		c.remember(h)
+	if v.wholeChain(i, fc); len(v.errs) > 0 {
+		return invalids(v.errs)
 	}
-	return err
+	c.remember(h)
+	return nil
 }
 
 func (c *Checker) cluster(v *validator, name string, raw []byte) error {
@@ -238,10 +222,9 @@ func (c *Checker) cluster(v *validator, name string, raw []byte) error {
 	if err := proto.Unmarshal(c.rest, rest); err != nil {
 		return err
 	}
-	v.identity(TypeCluster, name, own)
+	v.identity(name, own)
 	v.cluster(own, rest)
-	v.rules(own)
-	v.walk(own.ProtoReflect())
+	v.check(own)
 	return nil
 }
 
@@ -272,10 +255,7 @@ func (c *Checker) manager(v *validator, a *anypb.Any) bool {
 		c.once(v, h, func() { v.any(a) })
 		return true
 	}
-	v.at = append(v.at, step{field: "route_config", index: noIndex})
-	v.rules(routes.GetRouteConfig())
-	v.walk(routes.GetRouteConfig().ProtoReflect())
-	v.at = v.at[:len(v.at)-1]
+	v.checkAt(step{field: "route_config", index: noIndex}, routes.GetRouteConfig())
 	return true
 }
 
@@ -289,10 +269,7 @@ func (c *Checker) ranges(v *validator, a *anypb.Any) bool {
 				v.add("", "%v", err) // what is not valid in itself is said of the whole, below
 				return
 			}
-			v.at = append(v.at, step{field: "range_matchers", index: i})
-			v.rules(r)
-			v.walk(r.ProtoReflect())
-			v.at = v.at[:len(v.at)-1]
+			v.checkAt(step{field: "range_matchers", index: i}, r)
 		})
 		i++
 	})

@@ -1,12 +1,16 @@
 package config
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 )
 
 // textOf renders problems in one order.
@@ -19,7 +23,32 @@ func textOf(ps []*Invalid) string {
 	return strings.Join(lines, "\n")
 }
 
-// A Checker says what Validate says, whatever it has seen before, and says it again.
+// check returns the problems of a resource as it came, with those of its chains.
+func (c *Checker) check(typeURL, name string, raw []byte) []*Invalid {
+	r, problems := c.Accept(typeURL, name, Resource{Raw: raw}, Resource{})
+	return append(problems, ofChains(r)...)
+}
+
+// validate is the oracle of the Checker: it looks at a decoded message as a whole, and remembers nothing.
+func validate(name string, m proto.Message) []*Invalid {
+	v := &validator{walkable: map[protoreflect.FullName]bool{}}
+	if l, ok := m.(*listenerv3.Listener); ok {
+		v.listener(l, len(l.GetFilterChains()))
+		seen := map[string]bool{}
+		for i, c := range l.GetFilterChains() {
+			if l.GetFilterChainMatcher() != nil {
+				v.chain(i, c.GetName(), seen)
+			}
+			if len(c.GetFilters()) == 0 {
+				v.add(fmt.Sprintf("filter_chains[%d].filters", i), "there is none")
+			}
+		}
+	}
+	v.resource(name, m)
+	return v.errs
+}
+
+// A Checker says what validate says, whatever it has seen before, and says it again.
 func TestCheckerAgreesWithValidate(t *testing.T) {
 	base := samples(t)
 	old := NewChecker()
@@ -39,7 +68,7 @@ func TestCheckerAgreesWithValidate(t *testing.T) {
 				err := proto.Unmarshal(r.Raw, m)
 				before := base.Of(typeURL, false)[name].Raw
 				replacing := NewChecker()
-				replacing.Check(typeURL, name, before)
+				replacing.check(typeURL, name, before)
 				for what, c := range map[string]*Checker{"new": NewChecker(), "old": old, "again": old, "replacing": replacing} {
 					var in []byte // what is in force
 					if what == "replacing" {
@@ -51,8 +80,8 @@ func TestCheckerAgreesWithValidate(t *testing.T) {
 					case err != nil && !slices.ContainsFunc(got, func(p *Invalid) bool { return strings.HasPrefix(p.Reason, "not a valid ") }):
 						t.Errorf("seed %d, %s, %s checker: %v, and it does not decode", seed, name, what, got)
 					case err != nil:
-					case len(got) < maxProblems && textOf(got) != textOf(Problems(Validate(typeURL, name, m))):
-						t.Errorf("seed %d, %s, %s checker:\n%s\nValidate:\n%s", seed, name, what, textOf(got), textOf(Problems(Validate(typeURL, name, m))))
+					case len(got) < maxProblems && textOf(got) != textOf(validate(name, m)):
+						t.Errorf("seed %d, %s, %s checker:\n%s\nas a whole:\n%s", seed, name, what, textOf(got), textOf(validate(name, m)))
 					}
 					if len(got) > 0 {
 						bad++
@@ -81,7 +110,7 @@ func BenchmarkCheck(b *testing.B) {
 	check := func(b *testing.B, c *Checker) {
 		for typeURL, set := range map[string]Set{TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints} {
 			for name, r := range set {
-				if ps := c.Check(typeURL, name, r.Raw); len(ps) > 0 {
+				if ps := c.check(typeURL, name, r.Raw); len(ps) > 0 {
 					b.Fatal(name, ps)
 				}
 			}
@@ -98,7 +127,7 @@ func BenchmarkCheck(b *testing.B) {
 		b.SetBytes(int64(len(res.Listeners["main_internal"].Raw)))
 		b.ResetTimer()
 		for range b.N {
-			c.Check(TypeListener, "main_internal", res.Listeners["main_internal"].Raw)
+			c.check(TypeListener, "main_internal", res.Listeners["main_internal"].Raw)
 		}
 	})
 }

@@ -39,8 +39,7 @@
 //   - A name that leads nowhere is no error: it becomes the answer that Envoy gives. A cycle is an error of what is in it.
 //   - Whatever is in the resources, Compile neither panics nor yields a chain that lacks one of its filters and yet serves.
 //
-// [Validate] says what Envoy would not accept at all. A [Checker] says the same and rejects only as much as it must: a resource, or one
-// filter chain of a listener.
+// A [Checker] says what Envoy would not accept at all, and rejects only as much as it must: a resource, or one filter chain of a listener.
 //
 // It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
 package config

@@ -65,7 +65,7 @@ func FuzzCompile(f *testing.F) {
 		for typeURL, set := range map[string]Set{TypeListener: res.Listeners, TypeCluster: res.Clusters, TypeEndpoint: res.Endpoints} {
 			for name, r := range set {
 				if m := NewMessage(typeURL); proto.Unmarshal(r.Raw, m) == nil {
-					_ = Validate(typeURL, name, m) // only: no panic
+					validate(name, m) // only: no panic
 				}
 			}
 		}

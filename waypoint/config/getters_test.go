@@ -45,6 +45,9 @@ func TestHonouredFieldsAreReadWhereTheirLinesSay(t *testing.T) {
 			}
 			continue
 		}
+		if path == "envoy.config.listener.v3.Listener.filter_chains" {
+			continue // splitListener takes them out of the bytes
+		}
 		dirs, err := l.readers(where)
 		if err != nil {
 			t.Errorf("%s: %v", path, err)

@@ -8,20 +8,14 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/anypb"
 	"sigs.k8s.io/yaml"
-
-	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 )
 
 func TestSamplesAreValid(t *testing.T) {
 	res := samples(t)
 	for _, typeURL := range []string{TypeListener, TypeCluster, TypeEndpoint} {
 		for name, r := range res.Of(typeURL, false) {
-			m := NewMessage(typeURL)
-			if _, err := decode(r, m); err != nil {
-				t.Fatal(err)
-			}
-			if err := Validate(typeURL, name, m); err != nil {
-				t.Errorf("%s: %v", name, err)
+			if problems := NewChecker().check(typeURL, name, r.Raw); len(problems) > 0 {
+				t.Errorf("%s: %v", name, problems)
 			}
 		}
 	}
@@ -90,12 +84,8 @@ func TestBadResources(t *testing.T) {
 		if err := protojson.Unmarshal(j, &a); err != nil {
 			t.Fatalf("%s: %v", tc.in, err)
 		}
-		m, err := a.UnmarshalNew()
-		if err != nil {
-			t.Fatal(err)
-		}
 		var got []string
-		for _, p := range Problems(Validate(a.GetTypeUrl(), "res", m)) {
+		for _, p := range NewChecker().check(a.GetTypeUrl(), "res", a.GetValue()) {
 			got = append(got, p.Error())
 		}
 		slices.Sort(got)
@@ -108,17 +98,16 @@ func TestBadResources(t *testing.T) {
 
 func TestNamesMustAgree(t *testing.T) {
 	res := samples(t)
-	m, err := decode(res.Clusters["encap"], &clusterv3.Cluster{})
-	if err != nil {
-		t.Fatal(err)
+	for typeURL, name := range map[string]string{TypeCluster: "encap", TypeListener: "main_internal", TypeEndpoint: hello5000} {
+		raw := res.Of(typeURL, false)[name].Raw
+		if got := textOf(NewChecker().check(typeURL, "other", raw)); !strings.Contains(got, `is called "`+name+`" in itself`) {
+			t.Errorf("%s: %s", name, got)
+		}
 	}
-	if err := Validate(TypeCluster, "other", m); err == nil || !strings.Contains(err.Error(), `is called "encap" in itself`) {
-		t.Error(err)
+	if len(NewChecker().check(TypeListener, "encap", res.Clusters["encap"].Raw)) == 0 {
+		t.Error("a cluster is a valid listener")
 	}
-	if err := Validate(TypeListener, "encap", m); err == nil || !strings.Contains(err.Error(), "is a envoy.config.cluster.v3.Cluster") {
-		t.Error(err)
-	}
-	if err := Validate(TypeCluster, "x", nil); err == nil {
+	if len(NewChecker().check(TypeCluster, "x", nil)) == 0 {
 		t.Error("nothing is valid")
 	}
 }
