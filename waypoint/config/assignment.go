@@ -17,8 +17,8 @@ import (
 // A service with 10,000 endpoints has an assignment of 3 MB, which comes again as a whole when one of them changes. So a large assignment is taken apart,
 // and only the endpoints that are not known are decoded.
 
-// largeAssignment is the size from which on that pays: some 25 endpoints.
-const largeAssignment = 8 << 10
+// largeAssignment is the size from which on that pays: some 25 endpoints. A test raises it, to compare the two ways.
+var largeAssignment = 8 << 10
 
 var (
 	localitiesField = numbersOf(&endpointv3.ClusterLoadAssignment{}, "endpoints")[0]

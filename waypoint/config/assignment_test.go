@@ -102,8 +102,10 @@ func TestEndpointsOfALargeServiceChange(t *testing.T) {
 		if anew != push.anew {
 			t.Errorf("%s: %d endpoints are made anew, want %d", push.what, anew, push.anew)
 		}
-		res.Endpoints[hello5000] = Resource{Message: cla} // is not taken apart
+		large := largeAssignment
+		largeAssignment = len(r.Raw) + 1 // it is not taken apart
 		want, wantReport := New(doubles()).Compile(res)
+		largeAssignment = large
 		if dump(now) != dump(want) {
 			t.Errorf("%s: it is not what the resources say:\n%s", push.what, firstDifference(dump(want), dump(now)))
 		}

@@ -90,7 +90,7 @@ func (g *graph) cluster(name string) *program.Cluster {
 
 // base compiles what a Cluster says apart from its endpoints.
 func (g *graph) base(name string, r Resource) *compiledCluster {
-	raw, old := rawOf(r), g.clusters[name]
+	raw, old := r.Raw, g.clusters[name]
 	if old == nil {
 		return g.keepBase(name, raw, g.compileBase(name, raw))
 	}

@@ -184,7 +184,7 @@ func (g *graph) lead(p *path, visiting []string) error {
 	cla := b.inline
 	if b.edsName != "" {
 		e, ok := g.res.Endpoints[b.edsName]
-		if to.assignment = rawOf(e); !ok {
+		if to.assignment = e.Raw; !ok {
 			return fmt.Errorf("cluster %q waits for its endpoints", to.name)
 		}
 		var err error

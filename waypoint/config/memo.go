@@ -78,7 +78,7 @@ type reader struct {
 
 func (r *reader) resource(typeURL, name string) (Resource, bool) {
 	x, ok := r.res.Of(typeURL, false)[name]
-	r.inputs.resources = append(r.inputs.resources, resourceInput{typeURL, name, ok, rawOf(x)})
+	r.inputs.resources = append(r.inputs.resources, resourceInput{typeURL, name, ok, x.Raw})
 	return x, ok
 }
 
@@ -96,11 +96,10 @@ func (g *graph) current(in *inputs) bool {
 	for i := range in.resources {
 		was := &in.resources[i]
 		r, there := g.res.Of(was.typeURL, false)[was.name]
-		raw := rawOf(r)
-		if there != was.there || !same(raw, was.raw) {
+		if there != was.there || !same(r.Raw, was.raw) {
 			return false
 		}
-		was.raw = raw
+		was.raw = r.Raw
 	}
 	return !slices.ContainsFunc(in.pending, func(p *filter.Pending) bool { return p.Over() }) && g.leadAsBefore(in)
 }

@@ -26,8 +26,6 @@ type Resource struct {
 	// same memory as in the resource before; then nobody has to read them to see it. Nobody changes that memory either, as long as a
 	// Checker or a Compiler has had it; Programs have no part of it.
 	Fields [][]byte
-	// Message is Raw decoded, or nil: it is decoded when it is needed and not kept. The compiler does not change it.
-	Message proto.Message
 
 	cut   *listenerCut // of a listener that a Checker has accepted
 	apart *assignment  // of a large assignment that a Checker has accepted
@@ -38,7 +36,7 @@ func (r Resource) parts() [][]byte {
 	if r.Fields != nil {
 		return r.Fields
 	}
-	return [][]byte{rawOf(r)}
+	return [][]byte{r.Raw}
 }
 
 // Set is the resources of one type by name.
@@ -92,11 +90,8 @@ func sameMemory(a, b []byte) bool { return len(a) == len(b) && len(a) > 0 && &a[
 // sameParts tells whether two messages are the same parts, for which they must have been taken apart in the same way.
 func sameParts(a, b [][]byte) bool { return slices.EqualFunc(a, b, same) }
 
-// decode returns the resource's message as a T.
+// decode decodes a resource into a message, and returns that.
 func decode[T proto.Message](r Resource, into T) (T, error) {
-	if m, ok := r.Message.(T); ok {
-		return m, nil
-	}
 	if err := proto.Unmarshal(r.Raw, into); err != nil {
 		return into, fmt.Errorf("not a valid %s: %w", into.ProtoReflect().Descriptor().FullName(), err)
 	}
@@ -113,17 +108,4 @@ func NewMessage(typeURL string) proto.Message {
 		return nil
 	}
 	return t.New().Interface()
-}
-
-// rawOf returns the bytes that identify a resource.
-func rawOf(r Resource) []byte {
-	if r.Raw == nil && r.Message != nil {
-		// Only a caller without wire bytes comes here (tests, offline commands). A message that does not marshal has no bytes,
-		// and is then refused for having none.
-		b, err := proto.MarshalOptions{Deterministic: true}.Marshal(r.Message)
-		if err == nil {
-			return b
-		}
-	}
-	return r.Raw
 }
