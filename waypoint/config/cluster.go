@@ -311,8 +311,7 @@ func (b *clusterBase) originalDst() *program.OriginalDst {
 	port := uint16(b.orig.GetUpstreamPortOverride().GetValue())
 	layers := b.socket.hops
 	return &program.OriginalDst{
-		PortOverride: port,
-		Hops:         func(dst addrPort) []program.Hop { return append(dial(withPort(dst, port)), layers...) },
-		Display:      func(dst addrPort) string { return withPort(dst, port).String() },
+		Hops:    func(dst addrPort) []program.Hop { return append(dial(withPort(dst, port)), layers...) },
+		Display: func(dst addrPort) string { return withPort(dst, port).String() },
 	}
 }

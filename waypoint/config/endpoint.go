@@ -237,7 +237,6 @@ func tunnelDst(p *path, t *transport) (*program.OriginalDst, error) {
 		return nil, err
 	}
 	return &program.OriginalDst{
-		PortOverride: p.portOverride(),
 		Hops: func(dst addrPort) []program.Hop {
 			h, err := hops(dst)
 			if err != nil { // depends on the path alone, which was probed
@@ -247,14 +246,6 @@ func tunnelDst(p *path, t *transport) (*program.OriginalDst, error) {
 		},
 		Display: func(dst addrPort) string { return "envoy://" + p.listener + "/" + dst.String() },
 	}, nil
-}
-
-// portOverride is the port that the path's outermost dial uses instead of the destination's, 0 if it does not.
-func (p *path) portOverride() uint16 {
-	for p.to.next != nil {
-		p = p.to.next
-	}
-	return uint16(p.to.base.orig.GetUpstreamPortOverride().GetValue())
 }
 
 // checkSocketAddress says why an address cannot be dialled. Names are for DNS clusters only.

@@ -116,10 +116,7 @@ func (p *path) setTunnel(tcp *tcpv3.TcpProxy) error {
 	}
 	p.to.name = tcp.GetCluster()
 	t := tcp.GetTunnelingConfig()
-	if t == nil {
-		return nil
-	}
-	p.tunnel, p.usePost, p.told = true, t.GetUsePost(), t.GetPropagateResponseHeaders()
+	p.usePost, p.told = t.GetUsePost(), t.GetPropagateResponseHeaders()
 	var err error
 	if p.authority, err = parseFormula(t.GetHostname()); err != nil {
 		return fmt.Errorf("tunneling_config.hostname: %w", err)

@@ -20,7 +20,7 @@ const (
 	originalDstOverride  = "envoy.network.transport_socket.original_dst_address"
 )
 
-// path is an internal listener whose chain forwards every connection to one cluster, mostly as a CONNECT: connect_originate and
+// path is an internal listener whose chain forwards every connection to one cluster, as a CONNECT: connect_originate and
 // the two of double HBONE. It is compiled once and yields the hops of each endpoint that leads to it.
 type path struct {
 	listener string
@@ -29,7 +29,6 @@ type path struct {
 
 	restore   bool // listener filter original_dst
 	sets      []pathState
-	tunnel    bool // tunneling_config
 	authority formula
 	headers   []pathHeader
 	usePost   bool
@@ -116,9 +115,6 @@ func (p *path) hops(e pathEnv) ([]program.Hop, error) {
 	for _, h := range p.to.socket.hops {
 		h.ConnectTimeout = p.to.base.out.ConnectTimeout
 		hops = append(hops, h)
-	}
-	if !p.tunnel {
-		return hops, nil
 	}
 	authority, ok := p.authority.eval(&e)
 	if !ok || authority == "" {

@@ -21,7 +21,6 @@ var rangesField = numbersOf(&matcherv3.IPMatcher{}, "range_matchers")[0]
 type compiledRange struct {
 	raw    string // what it is known by: a digest of each range would take a fifth of the time in which a service is added
 	ranges []addressRange
-	to     *program.PortMatch
 	err    error
 	// leads are the chains that its leaves name, nil where there was none.
 	leads    []lead
@@ -121,16 +120,15 @@ func (m *matching) compileRange(raw []byte) *compiledRange {
 		return &compiledRange{err: err, findings: &tally{}}
 	}
 	x := &matching{chains: m.chains, d: newDecoder()}
-	r := &compiledRange{to: x.port(one.GetOnMatch())}
-	r.leads, r.refused = x.leads, x.refused
-	r.findings = m.census.take(x.d, one)
+	to := x.port(one.GetOnMatch())
+	r := &compiledRange{leads: x.leads, refused: x.refused, findings: m.census.take(x.d, one)}
 	for _, c := range one.GetRanges() {
 		p, err := prefix(c)
 		if err != nil {
 			r.err = err
 			break
 		}
-		r.ranges = append(r.ranges, addressRange{p, one.GetExclusive(), r.to})
+		r.ranges = append(r.ranges, addressRange{p, one.GetExclusive(), to})
 	}
 	return r
 }

@@ -183,8 +183,6 @@ const (
 
 // OriginalDst says how the tunnel's destination becomes an endpoint.
 type OriginalDst struct {
-	// PortOverride replaces the port that is dialled; 0: none.
-	PortOverride uint16
 	// Hops builds the hops for a destination.
 	Hops func(dst netip.AddrPort) []Hop
 	// Display renders it.

@@ -123,7 +123,6 @@ type HTTP struct {
 	UseRemoteAddress     bool
 	XFFTrustedHops       uint32
 	ClientCert           ClientCertMode
-	ClientCertDetails    ClientCertDetails
 	GenerateRequestID    bool
 	PreserveRequestID    bool // an external client's x-request-id is kept
 	ReturnRequestID      bool // answers have the request's x-request-id
@@ -257,11 +256,6 @@ const (
 	SanitizeSetClientCert
 	AlwaysForwardOnlyClientCert
 )
-
-// ClientCertDetails is HttpConnectionManager.set_current_client_cert_details.
-type ClientCertDetails struct {
-	Subject, URI, DNS, Cert, Chain bool
-}
 
 // ServerTLS is a DownstreamTlsContext.
 type ServerTLS struct {

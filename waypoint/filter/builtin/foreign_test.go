@@ -30,7 +30,6 @@ func TestForeignConfigurations(t *testing.T) {
 			}
 		}
 	}
-	delete(r.Network, "envoy.extensions.network_filters.peer_metadata.Config") // which has no settings
 	for url, c := range r.Network {
 		if f, err := c.New("name", foreign); err == nil {
 			t.Errorf("%s, for connections: made of a duration: %v, %v", url, f, err)

@@ -145,7 +145,6 @@ func Registry(d Dependencies) filter.Registry {
 			"envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit": connectionlimit.Network(d.Stats),
 			"envoy.extensions.filters.network.set_filter_state.v3.Config":          setfilterstate.Network(d.Format),
 			"envoy.tcp.metadataexchange.config.MetadataExchange":                   peermetadata.MetadataExchange(peers),
-			"envoy.extensions.network_filters.peer_metadata.Config":                peermetadata.Carrier(),
 			"envoy.extensions.filters.network.wasm.v3.Wasm":                        wasm.Network(),
 			"stats.PluginConfig": stats.Network(d.Mesh),
 			"envoy.extensions.filters.network.mongo_proxy.v3.MongoProxy": mongo.Network(),

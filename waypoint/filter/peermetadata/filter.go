@@ -6,9 +6,9 @@
 //
 // Configured by: a TypedStruct io.istio.http.peer_metadata.Config (downstream_discovery: workload_discovery, baggage; upstream_discovery:
 // workload_discovery; downstream_propagation and upstream_propagation: baggage; shared_with_upstream, for a CONNECT); network:
-// envoy.tcp.metadataexchange.config.MetadataExchange (enable_discovery; protocol is an ALPN name that is never negotiated inside a tunnel)
-// and the two messages of envoy.extensions.network_filters.peer_metadata, which carry peers across an internal connection that does not
-// exist here.
+// envoy.tcp.metadataexchange.config.MetadataExchange (enable_discovery; protocol is an ALPN name that is never negotiated inside a tunnel).
+// The two messages of envoy.extensions.network_filters.peer_metadata carry peers across an internal connection that does not
+// exist here: package config leaves them out.
 //
 // Refuses: nothing; peers are labels of metrics and columns of logs, and no policy asks for them. Notes: every other field by name, such
 // as discovery by istio_headers.
@@ -28,7 +28,6 @@ import (
 	"slices"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
@@ -77,14 +76,6 @@ func MetadataExchange(o Options) filter.Compiler[filter.Network] {
 			on := r.field("enable_discovery").GetBoolValue()
 			return &networkFilter{name: name, options: o, discover: on, notes: r.rest()}, nil
 		}),
-	}
-}
-
-// Carrier returns the compiler of the network filters that carry peers across an internal connection. They do nothing here:
-// the inside of a tunnel is reached without one.
-func Carrier() filter.Compiler[filter.Network] {
-	return filter.Compiler[filter.Network]{
-		New: func(name string, _ proto.Message) (filter.Network, error) { return &networkFilter{name: name}, nil },
 	}
 }
 

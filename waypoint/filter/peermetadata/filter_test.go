@@ -86,9 +86,3 @@ func TestMetadataExchange(t *testing.T) {
 		t.Errorf("without enable_discovery: peer %+v, notes %q", c.Peer, Notes(f))
 	}
 }
-
-func TestCarrierPassesEverybody(t *testing.T) {
-	if d := Build(t, peermetadata.Carrier(), "n", nil).Connect(New("GET", "/").Conn); d != nil {
-		t.Errorf("%+v", d)
-	}
-}
