@@ -49,7 +49,7 @@ func (g *graph) findCircles(p *program.Program) {
 	for name, c := range g.inside {
 		if comesBack(c.Internal, c.Internal, next, map[*program.Dispatch]bool{}) {
 			refused := *c
-			refused.Internal, refused.Refused = nil, join(c.Refused, errCircle)
+			refused.Internal, refused.Refused = nil, errors.Join(c.Refused, errCircle)
 			g.circles.refused[name] = &refused
 			g.touched = append(g.touched, name)
 		}

@@ -3,6 +3,7 @@ package config
 import (
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"strings"
 	"time"
@@ -76,7 +77,7 @@ func (g *graph) cluster(name string) *program.Cluster {
 		err = counted.refused()
 	}
 	if err != nil {
-		out.Refused = join(out.Refused, fmt.Errorf("endpoints: %w", err))
+		out.Refused = errors.Join(out.Refused, fmt.Errorf("endpoints: %w", err))
 	}
 	c.out, c.inputs, c.counted = out, from.inputs, counted
 	if delete(g.faulty, name); c.faulty() {
@@ -120,7 +121,7 @@ func (g *graph) compileBase(name string, raw []byte) *clusterBase {
 		d := newDecoder()
 		like = d.base(m)
 		like.findings = []*tally{g.census.take(d, m)}
-		like.out.Refused = join(like.out.Refused, refusedBy(like.findings))
+		like.out.Refused = errors.Join(like.out.Refused, refusedBy(like.findings))
 		g.common.clusters[string(rest)] = like
 	}
 	m := &clusterv3.Cluster{}
@@ -130,7 +131,7 @@ func (g *graph) compileBase(name string, raw []byte) *clusterBase {
 	b := like.own(m)
 	b.out.Name = name
 	b.findings = append(slices.Clip(like.findings), g.census.take(newDecoder(), m))
-	b.out.Refused = join(b.out.Refused, refusedBy(b.findings[1:]))
+	b.out.Refused = errors.Join(b.out.Refused, refusedBy(b.findings[1:]))
 	return b
 }
 
@@ -141,14 +142,8 @@ var ownFields = numbersOf(&clusterv3.Cluster{}, "name", "alt_stat_name", "eds_cl
 // it get a 503.
 func (d *decoder) base(c *clusterv3.Cluster) *clusterBase {
 	b := &clusterBase{orig: c.GetOriginalDstLbConfig()}
-	var errs []error
-	add := func(err error) {
-		if err != nil {
-			errs = append(errs, err)
-		}
-	}
 	out := &b.out
-	add(b.setType(d, c))
+	errs := []error{b.setType(d, c)}
 	out.ConnectTimeout = duration(c.GetConnectTimeout(), defaultConnectTimeout)
 
 	out.LB, b.notes = d.loadBalancing(c)
@@ -156,16 +151,16 @@ func (d *decoder) base(c *clusterv3.Cluster) *clusterBase {
 	out.Outlier = outlierDetection(c.GetOutlierDetection())
 
 	notes, err := d.upstreamHTTP(c, out)
-	add(err)
+	errs = append(errs, err)
 	b.notes = append(b.notes, notes...)
 	b.unprotected = err != nil || c.GetTransportSocketMatcher() != nil
 
 	b.socket = d.transport(c.GetTransportSocket())
-	add(b.socket.refused)
+	errs = append(errs, b.socket.refused)
 	b.unprotected = b.unprotected || b.socket.refused != nil
 	for _, m := range c.GetTransportSocketMatches() {
 		t := d.transport(m.GetTransportSocket())
-		add(t.refused)
+		errs = append(errs, t.refused)
 		b.unprotected = b.unprotected || t.refused != nil
 		match := map[string]string{}
 		for k, v := range m.GetMatch().GetFields() {
@@ -177,18 +172,18 @@ func (d *decoder) base(c *clusterv3.Cluster) *clusterBase {
 		b.dynamicHops()
 	}
 	if c.GetTransportSocketMatcher() != nil {
-		add(errors.New("transport_socket_matcher is not supported"))
+		errs = append(errs, errors.New("transport_socket_matcher is not supported"))
 	}
 	for _, f := range c.GetFilters() {
 		if f.GetConfigDiscovery() != nil {
-			add(fmt.Errorf("filters %q: config_discovery is not supported on a cluster", f.GetName()))
+			errs = append(errs, fmt.Errorf("filters %q: config_discovery is not supported on a cluster", f.GetName()))
 			continue
 		}
 		e, err := d.any(f.GetTypedConfig())
 		if err != nil {
-			add(fmt.Errorf("filters %q: %w", f.GetName(), err))
+			errs = append(errs, fmt.Errorf("filters %q: %w", f.GetName(), err))
 		} else if _, ok := inertExtensions[e.Type]; !ok {
-			add(fmt.Errorf("filters %q: %s is not supported", f.GetName(), e.Type))
+			errs = append(errs, fmt.Errorf("filters %q: %s is not supported", f.GetName(), e.Type))
 		}
 	}
 	b.secrets, out.TellsClient = b.socket.secrets, b.socket.tellsClient()
@@ -311,7 +306,7 @@ func (b *clusterBase) originalDst() *program.OriginalDst {
 	port := uint16(b.orig.GetUpstreamPortOverride().GetValue())
 	layers := b.socket.hops
 	return &program.OriginalDst{
-		Hops:    func(dst addrPort) []program.Hop { return append(dial(withPort(dst, port)), layers...) },
-		Display: func(dst addrPort) string { return withPort(dst, port).String() },
+		Hops:    func(dst netip.AddrPort) []program.Hop { return append(dial(withPort(dst, port)), layers...) },
+		Display: func(dst netip.AddrPort) string { return withPort(dst, port).String() },
 	}
 }

@@ -17,16 +17,14 @@ import (
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 )
 
-type addrPort = netip.AddrPort
-
-func withPort(a addrPort, port uint16) addrPort {
+func withPort(a netip.AddrPort, port uint16) netip.AddrPort {
 	if port == 0 {
 		return a
 	}
 	return netip.AddrPortFrom(a.Addr(), port)
 }
 
-func dial(a addrPort) []program.Hop { return []program.Hop{{Dial: a.String()}} }
+func dial(a netip.AddrPort) []program.Hop { return []program.Hop{{Dial: a.String()}} }
 
 // endpoints fills c with the endpoints of an assignment.
 func (b *clusterBase) endpoints(c *program.Cluster, cla *endpointv3.ClusterLoadAssignment, from *reader) {
@@ -61,7 +59,9 @@ func (l *endpointList) add(loc *endpointv3.LocalityLbEndpoints, lb *endpointv3.L
 	}
 	l.seen[ep.Key] = true
 	before := len(l.out.Endpoints)
-	l.base.reach(l.out, ep, lb, l.from, l.only)
+	if ep.Refused = l.reach(ep, lb); ep.Refused != nil {
+		l.out.Endpoints = append(l.out.Endpoints, ep)
+	}
 	if len(l.out.Endpoints) == before {
 		return nil
 	}
@@ -145,87 +145,72 @@ func health(h corev3.HealthStatus) program.Health {
 
 // reach finds the way to an endpoint and puts it where it belongs: an internal listener that dispatches makes the cluster lead
 // inside; one whose way depends on the tunnel makes it OriginalDst; a name is resolved; anything else is an Endpoint.
-func (b *clusterBase) reach(c *program.Cluster, ep *program.Endpoint, lb *endpointv3.LbEndpoint, from *reader, only bool) {
-	refuse := func(err error) {
-		ep.Refused = err
-		c.Endpoints = append(c.Endpoints, ep)
-	}
-	t := b.transportFor(lb)
+func (l *endpointList) reach(ep *program.Endpoint, lb *endpointv3.LbEndpoint) error {
+	t := l.base.transportFor(lb)
 	if t.refused != nil {
-		refuse(t.refused)
-		return
+		return t.refused
 	}
 	switch a := lb.GetEndpoint().GetAddress().GetAddress().(type) {
 	case *corev3.Address_SocketAddress:
-		b.socketEndpoint(c, ep, a.SocketAddress, t, refuse)
+		return l.socketEndpoint(ep, a.SocketAddress, t)
 	case *corev3.Address_EnvoyInternalAddress:
-		b.internalEndpoint(c, ep, a.EnvoyInternalAddress, t, from, only, refuse)
-	default:
-		refuse(fmt.Errorf("endpoint address %v: only socket_address and envoy_internal_address can be reached", lb.GetEndpoint().GetAddress()))
+		return l.internalEndpoint(ep, a.EnvoyInternalAddress.GetServerListenerName(), t)
 	}
+	return fmt.Errorf("endpoint address %v: only socket_address and envoy_internal_address can be reached", lb.GetEndpoint().GetAddress())
 }
 
-func (b *clusterBase) socketEndpoint(c *program.Cluster, ep *program.Endpoint, a *corev3.SocketAddress, t *transport, refuse func(error)) {
+func (l *endpointList) socketEndpoint(ep *program.Endpoint, a *corev3.SocketAddress, t *transport) error {
+	c := l.out
 	if err := checkSocketAddress(a, c.DNS != nil); err != nil {
-		refuse(err)
-		return
+		return err
 	}
 	if ip, err := netip.ParseAddr(a.GetAddress()); err == nil {
 		ep.Address = netip.AddrPortFrom(ip.Unmap(), uint16(a.GetPortValue()))
 		ep.Hops = append(dial(ep.Address), t.hops...)
 		c.Endpoints = append(c.Endpoints, ep)
-		return
+		return nil
 	}
-	if ep.Hostname == "" {
-		ep.Hostname = a.GetAddress()
-	}
+	ep.Hostname = cmp.Or(ep.Hostname, a.GetAddress())
 	ep.Hops = slices.Clone(t.hops) // the resolver puts the dial in front
 	c.DNS.Names = append(c.DNS.Names, program.DNSName{Host: a.GetAddress(), Port: uint16(a.GetPortValue()), Template: *ep})
+	return nil
 }
 
-func (b *clusterBase) internalEndpoint(c *program.Cluster, ep *program.Endpoint, a *corev3.EnvoyInternalAddress, t *transport, from *reader, only bool, refuse func(error)) {
-	to := from.internal(a.GetServerListenerName())
-	switch {
-	case to == (target{}):
-		refuse(fmt.Errorf("there is no internal listener %q", a.GetServerListenerName()))
-	case to.dispatch != nil && only:
-		c.Internal = to.dispatch
-	case to.dispatch != nil:
-		refuse(fmt.Errorf("internal listener %q dispatches and cannot be one endpoint of several", a.GetServerListenerName()))
+func (l *endpointList) internalEndpoint(ep *program.Endpoint, listener string, t *transport) error {
+	switch to := l.from.internal(listener); {
+	case to.path != nil:
+		return l.pathEndpoint(ep, to.path, t)
+	case to.dispatch == nil:
+		return fmt.Errorf("there is no internal listener %q", listener)
+	case !l.only:
+		return fmt.Errorf("internal listener %q dispatches and cannot be one endpoint of several", listener)
 	default:
-		b.pathEndpoint(c, ep, to.path, t, only, refuse)
+		l.out.Internal = to.dispatch
+		return nil
 	}
 }
 
 // pathEndpoint computes the hops of an endpoint behind a forwarding internal listener.
-func (b *clusterBase) pathEndpoint(c *program.Cluster, ep *program.Endpoint, p *path, t *transport, only bool, refuse func(error)) {
+func (l *endpointList) pathEndpoint(ep *program.Endpoint, p *path, t *transport) (err error) {
 	env := pathEnv{meta: ep.Metadata, passed: t}
-	local, known := env.metadata(originalDstNamespace, originalDstLocalKey)
-	if !known && only && !t.passes(originalDstNamespace) {
-		od, err := tunnelDst(p, t)
-		if err != nil {
-			refuse(err)
-			return
-		}
-		c.OriginalDst = od
-		return
+	if l.only && !t.passes(originalDstNamespace) {
+		l.out.OriginalDst, err = tunnelDst(p, t)
+		return err
 	}
 	hops, err := p.hops(env)
 	if err != nil {
-		refuse(err)
-		return
+		return err
 	}
 	ep.Hops = slices.Concat(hops, t.hops)
-	ep.Address, err = netip.ParseAddrPort(local)
-	if err != nil {
-		ep.Address = netip.AddrPort{} // not an address: peers are then found by other means
-	}
-	c.Endpoints = append(c.Endpoints, ep)
+	local, _ := env.metadata(originalDstNamespace, originalDstLocalKey)
+	ep.Address, _ = netip.ParseAddrPort(local) // if it is no address, peers are found by other means
+	l.out.Endpoints = append(l.out.Endpoints, ep)
+	return nil
 }
 
 // tunnelDst is for a cluster whose one endpoint says nothing of a destination (encap): it is the tunnel's own.
 func tunnelDst(p *path, t *transport) (*program.OriginalDst, error) {
-	hops := func(dst addrPort) ([]program.Hop, error) {
+	hops := func(dst netip.AddrPort) ([]program.Hop, error) {
 		h, err := p.hops(pathEnv{passed: t, state: map[string]stateValue{filter.OriginalDstLocal: {value: dst.String()}}})
 		if err != nil {
 			return nil, err
@@ -237,14 +222,11 @@ func tunnelDst(p *path, t *transport) (*program.OriginalDst, error) {
 		return nil, err
 	}
 	return &program.OriginalDst{
-		Hops: func(dst addrPort) []program.Hop {
-			h, err := hops(dst)
-			if err != nil { // depends on the path alone, which was probed
-				return nil
-			}
+		Hops: func(dst netip.AddrPort) []program.Hop {
+			h, _ := hops(dst) // an error depends on the path alone, which was probed
 			return h
 		},
-		Display: func(dst addrPort) string { return "envoy://" + p.listener + "/" + dst.String() },
+		Display: func(dst netip.AddrPort) string { return "envoy://" + p.listener + "/" + dst.String() },
 	}, nil
 }
 

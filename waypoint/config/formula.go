@@ -117,13 +117,7 @@ func (e *pathEnv) metadata(namespace string, path ...string) (string, bool) {
 
 // metadataString walks metadata; ok is false if there is no string at the path.
 func metadataString(m *corev3.Metadata, namespace string, path ...string) (string, bool) {
-	v := structpb.NewStructValue(m.GetFilterMetadata()[namespace])
-	for _, key := range path {
-		if v = v.GetStructValue().GetFields()[key]; v == nil {
-			return "", false
-		}
-	}
-	s, ok := v.GetKind().(*structpb.Value_StringValue)
+	s, ok := filter.Walk(m.GetFilterMetadata()[namespace], path).GetKind().(*structpb.Value_StringValue)
 	if !ok {
 		return "", false
 	}

@@ -227,14 +227,3 @@ func onlyEndpoint(cla *endpointv3.ClusterLoadAssignment) (*endpointv3.LbEndpoint
 	}
 	return all[0], nil
 }
-
-// join is errors.Join that keeps a lone error as it is.
-func join(a, b error) error {
-	switch {
-	case a == nil:
-		return b
-	case b == nil:
-		return a
-	}
-	return errors.Join(a, b)
-}

@@ -92,7 +92,7 @@ func (c *listenerCompiler) forwards(chain *chainField) bool {
 	}
 	p := c.compilePath(c.listener, fc, c.opt.Baggage)
 	c.out.findings = []*tally{c.census.take(c.decoder, c.listener, fc)}
-	if err := join(chain.invalid, refusedBy(c.out.findings)); err != nil && p.err == nil {
+	if err := errors.Join(chain.invalid, refusedBy(c.out.findings)); err != nil && p.err == nil {
 		p.err = fmt.Errorf("listener %q: %w", p.listener, err)
 	}
 	c.out.template = p
@@ -219,7 +219,7 @@ func (c *listenerCompiler) socket(l *listenerv3.Listener) listenerHead {
 		errs = append(errs, fmt.Errorf("filter_chains: %d chains picked by filter_chain_match; a listener with a socket can have one chain that takes everything", len(chains)))
 	}
 	h := listenerHead{socket: out, findings: []*tally{c.census.take(c.decoder, l)}}
-	out.Refused = join(errors.Join(errs...), refusedBy(h.findings))
+	out.Refused = errors.Join(append(errs, refusedBy(h.findings))...)
 	return h
 }
 
@@ -289,7 +289,7 @@ func (c *listenerCompiler) dispatch(l *listenerv3.Listener) listenerHead {
 		out.Ranges = program.NewRanges()
 	}
 	h := listenerHead{dispatch: out, ranges: m.kept, findings: append(m.findings, c.census.take(c.decoder, l)), notes: m.refused}
-	out.Refused = join(errors.Join(errs...), refusedBy(h.findings))
+	out.Refused = errors.Join(append(errs, refusedBy(h.findings))...)
 	return h
 }
 

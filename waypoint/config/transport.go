@@ -1,7 +1,7 @@
 package config
 
 import (
-	"crypto/sha256"
+	"cmp"
 	"encoding/hex"
 	"fmt"
 	"slices"
@@ -118,20 +118,8 @@ func contentKey(m proto.Message) string {
 	if err != nil { // cannot happen for a message that was decoded; a key of its own keeps it apart from all others
 		return fmt.Sprintf("%p", m)
 	}
-	sum := sha256.Sum256(b)
-	return hex.EncodeToString(sum[:16])
-}
-
-// sdsConfigs are the secrets that a TLS context asks for by name.
-func sdsConfigs(c *tlsv3.CommonTlsContext) []*tlsv3.SdsSecretConfig {
-	out := append([]*tlsv3.SdsSecretConfig(nil), c.GetTlsCertificateSdsSecretConfigs()...)
-	if s := c.GetValidationContextSdsSecretConfig(); s != nil {
-		out = append(out, s)
-	}
-	if s := c.GetCombinedValidationContext().GetValidationContextSdsSecretConfig(); s != nil {
-		out = append(out, s)
-	}
-	return out
+	sum := digestOf(b)
+	return hex.EncodeToString(sum[:])
 }
 
 // Secret is a secret that a TLS context needs.
@@ -141,10 +129,13 @@ type Secret struct {
 	ADS bool
 }
 
-func secretsOf(c *tlsv3.CommonTlsContext) []Secret {
-	var out []Secret
-	for _, s := range sdsConfigs(c) {
-		out = append(out, Secret{s.GetName(), s.GetSdsConfig().GetAds() != nil})
+// secretsOf are the secrets that a TLS context asks for by name.
+func secretsOf(c *tlsv3.CommonTlsContext) (out []Secret) {
+	roots := cmp.Or(c.GetValidationContextSdsSecretConfig(), c.GetCombinedValidationContext().GetValidationContextSdsSecretConfig())
+	for _, s := range append(slices.Clip(c.GetTlsCertificateSdsSecretConfigs()), roots) {
+		if s != nil {
+			out = append(out, Secret{s.GetName(), s.GetSdsConfig().GetAds() != nil})
+		}
 	}
 	return out
 }
