@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -52,14 +53,11 @@ func (b *clusterBase) dynamicHops() {
 
 // sniDynamic is the filter by which the name in a client's TLS hello becomes its endpoint. Only the cluster looks names up here, so what
 // is left to the filter is the port, and that the hello is read.
-func (c *chainCompiler) sniDynamic(where string, m *snidynamicv3.FilterConfig) {
+func (c *chainCompiler) sniDynamic(m *snidynamicv3.FilterConfig) error {
 	if m.GetPortValue() > 65535 {
-		c.fail("%s: port_value %d is not a port", where, m.GetPortValue())
-		return
+		return fmt.Errorf("port_value %d is not a port", m.GetPortValue())
 	}
 	c.out.out.ReadsServerName = true
-	c.namePort = uint16(m.GetPortValue()) //nolint:gosec // see above
-	if c.namePort == 0 {
-		c.namePort = 443 // Envoy's default for TLS
-	}
+	c.namePort = cmp.Or(uint16(m.GetPortValue()), 443) //nolint:gosec // see above; 443 is Envoy's default for TLS
+	return nil
 }

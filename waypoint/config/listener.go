@@ -9,18 +9,25 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 )
 
-// compiledListener is a Listener with its chains. A listener that picks among chains has a head, one that only forwards has a path.
+// compiledListener is a Listener with its chains. One that only forwards has a path in their place.
 type compiledListener struct {
 	message [][]byte // the serialised Listener, in parts
 	chains  []*compiledChain
 	faulty  []*compiledChain // those of them that have something wrong
-	listenerHead
+
+	// It has a socket, or is an internal one; both if it did not decode.
+	socket   *program.Listener
+	dispatch *program.Dispatch
+	ranges   []*compiledRange // of the matcher
+	findings []*tally
+	notes    []string
 
 	template *path // without the cluster that it leads to
 	path     *path // with that cluster
@@ -29,33 +36,20 @@ type compiledListener struct {
 	awaits []program.Await // what its chains await
 }
 
-// refuses tells whether nobody is served by it, whatever its chains are.
-func (l *compiledListener) refuses() bool {
-	if l.template != nil {
-		return l.template.err != nil
+// refused says why nobody is served by it, whatever its chains are, and wherever its path leads.
+func (l *compiledListener) refused() error {
+	switch {
+	case l.template != nil:
+		return l.template.err
+	case l.dispatch != nil:
+		return l.dispatch.Refused
 	}
-	return l.refused() != nil
-}
-
-// listenerHead is what a listener has around its chains. It has a socket, or is an internal one; both if it did not decode.
-type listenerHead struct {
-	socket   *program.Listener
-	dispatch *program.Dispatch
-	ranges   []*compiledRange // of the matcher
-	findings []*tally
-	notes    []string
-}
-
-func (h *listenerHead) refused() error {
-	if h.dispatch != nil {
-		return h.dispatch.Refused
-	}
-	return h.socket.Refused
+	return l.socket.Refused
 }
 
 // listener compiles a Listener with its chains. old is what it was before: what would come out the same is taken from there.
 func (g *graph) listener(name string, r Resource, old *compiledListener) *compiledListener {
-	out := &compiledListener{message: r.parts(), served: old != nil && (old.served || !old.refuses())}
+	out := &compiledListener{message: r.parts(), served: old != nil && (old.served || old.refused() == nil)}
 	l, chains, err := r.take()
 	if err != nil { // it refuses wherever it may stand
 		out.socket = &program.Listener{Name: name, Refused: err}
@@ -71,8 +65,15 @@ func (g *graph) listener(name string, r Resource, old *compiledListener) *compil
 	}
 	c.chains(chains)
 	c.defaultChain()
-	out.listenerHead = c.head(l)
-	c.accessLogs()
+	logs, notes, err := c.opt.accessLogs(l.GetAccessLog())
+	if out.notes = notes; err != nil {
+		out.notes = append(notes, "access_log: "+err.Error())
+	}
+	if l.GetInternalListener() == nil {
+		c.socket(l, logs)
+	} else {
+		c.dispatch(l, logs)
+	}
 	return out
 }
 
@@ -164,30 +165,9 @@ func (l *compiledListener) filterChains() []*compiledChain {
 	return l.chains
 }
 
-func (c *listenerCompiler) accessLogs() {
-	logs, notes, err := c.opt.accessLogs(c.listener.GetAccessLog())
-	if err != nil {
-		notes = append(notes, "access_log: "+err.Error())
-	}
-	c.out.notes = append(notes, c.out.notes...)
-	if c.out.dispatch != nil {
-		c.out.dispatch.Logs = logs
-	} else {
-		c.out.socket.Logs = logs
-	}
-}
-
-// head compiles what a listener has around its chains.
-func (c *listenerCompiler) head(l *listenerv3.Listener) listenerHead {
-	if l.GetInternalListener() == nil {
-		return c.socket(l)
-	}
-	return c.dispatch(l)
-}
-
 // socket compiles a listener with an address: the HBONE port.
-func (c *listenerCompiler) socket(l *listenerv3.Listener) listenerHead {
-	out := &program.Listener{Name: l.GetName()}
+func (c *listenerCompiler) socket(l *listenerv3.Listener, logs []filter.AccessLog) {
+	out := &program.Listener{Name: l.GetName(), Logs: logs}
 	var errs []error
 	addrs := []*corev3.Address{l.GetAddress()}
 	for _, a := range l.GetAdditionalAddresses() {
@@ -218,9 +198,8 @@ func (c *listenerCompiler) socket(l *listenerv3.Listener) listenerHead {
 	default:
 		errs = append(errs, fmt.Errorf("filter_chains: %d chains picked by filter_chain_match; a listener with a socket can have one chain that takes everything", len(chains)))
 	}
-	h := listenerHead{socket: out, findings: []*tally{c.census.take(c.decoder, l)}}
-	out.Refused = errors.Join(append(errs, refusedBy(h.findings))...)
-	return h
+	c.out.socket, c.out.findings = out, []*tally{c.census.take(c.decoder, l)}
+	out.Refused = errors.Join(append(errs, refusedBy(c.out.findings))...)
 }
 
 func listenAddress(a *corev3.Address) (netip.AddrPort, error) {
@@ -239,11 +218,12 @@ func listenAddress(a *corev3.Address) (netip.AddrPort, error) {
 const defaultInspectTimeout = 15 * time.Second
 
 // dispatch compiles an internal listener, which picks a chain by where a tunnel leads.
-func (c *listenerCompiler) dispatch(l *listenerv3.Listener) listenerHead {
+func (c *listenerCompiler) dispatch(l *listenerv3.Listener, logs []filter.AccessLog) {
 	out := &program.Dispatch{
 		Name:              l.GetName(),
 		InspectTimeout:    duration(l.GetListenerFiltersTimeout(), defaultInspectTimeout),
 		ContinueOnTimeout: l.GetContinueOnListenerFiltersTimeout(),
+		Logs:              logs,
 	}
 	var errs []error
 	for _, f := range l.GetListenerFilters() {
@@ -288,9 +268,9 @@ func (c *listenerCompiler) dispatch(l *listenerv3.Listener) listenerHead {
 	if out.Ranges == nil {
 		out.Ranges = program.NewRanges()
 	}
-	h := listenerHead{dispatch: out, ranges: m.kept, findings: append(m.findings, c.census.take(c.decoder, l)), notes: m.refused}
-	out.Refused = errors.Join(append(errs, refusedBy(h.findings))...)
-	return h
+	c.out.dispatch, c.out.ranges = out, m.kept
+	c.out.findings, c.out.notes = append(m.findings, c.census.take(c.decoder, l)), append(c.out.notes, m.refused...)
+	out.Refused = errors.Join(append(errs, refusedBy(c.out.findings))...)
 }
 
 func takesAll(ch *compiledChain) *program.PortMatch {

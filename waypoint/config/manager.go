@@ -1,8 +1,6 @@
 package config
 
 import (
-	"fmt"
-
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
@@ -17,30 +15,19 @@ const typeManager = "envoy.extensions.filters.network.http_connection_manager.v3
 // all services of a port the same filters, tracing and options, unless a policy is about one of them.
 var routeFields = numbersOf(&hcmv3.HttpConnectionManager{}, "rds", "route_config", "scoped_routes")
 
-// manager is an http_connection_manager without its routes, compiled once for all chains of a listener that have the same. Its
-// filters, loggers and tracer serve all of them.
-type manager struct {
-	http     *program.HTTP
-	named    map[string]string // types by filter name, for per-route configuration
-	off      []string          // filters that run only where a route turns them on
-	notes    []string
-	awaits   []program.Await
-	errs     []error
-	inputs   inputs
-	findings *tally
-}
-
 // common is what parts that are compiled in one go may have in common, by its bytes. It is made anew for each: what it holds lives
 // as long as the parts.
 type common struct {
-	managers map[string]*manager
+	// managers have compiled an http_connection_manager without its routes, once for all chains that have the same. Its filters, loggers
+	// and tracer serve all of them.
+	managers map[string]*chainCompiler
 	clusters map[string]*clusterBase
 	own      []byte // scratch
 	rest     []byte
 }
 
 func newCommon() *common {
-	return &common{managers: map[string]*manager{}, clusters: map[string]*clusterBase{}}
+	return &common{managers: map[string]*chainCompiler{}, clusters: map[string]*clusterBase{}}
 }
 
 // cut cuts a message; the slices are valid until the next call.
@@ -61,37 +48,37 @@ func (c *chainCompiler) manager(raw []byte) {
 		m = c.compileManager(rest)
 		c.from.common.managers[string(rest)] = m
 	}
-	c.out.notes = append(c.out.notes, m.notes...)
-	c.out.awaits = append(c.out.awaits, m.awaits...)
+	c.out.notes = append(c.out.notes, m.out.notes...)
+	c.out.awaits = append(c.out.awaits, m.out.awaits...)
 	c.errs = append(c.errs, m.errs...)
-	c.from.inputs.resources = append(c.from.inputs.resources, m.inputs.resources...)
-	c.from.inputs.pending = append(c.from.inputs.pending, m.inputs.pending...)
-	c.out.findings = append(c.out.findings, m.findings)
-	if m.http == nil {
+	c.from.inputs.resources = append(c.from.inputs.resources, m.from.inputs.resources...)
+	c.from.inputs.pending = append(c.from.inputs.pending, m.from.inputs.pending...)
+	c.out.findings = append(c.out.findings, m.out.findings...)
+	if m.out.out.HTTP == nil {
 		return
 	}
-	h := *m.http
+	h := *m.out.out.HTTP
 	c.out.out.HTTP = &h
 	routes := &hcmv3.HttpConnectionManager{}
 	if err := proto.Unmarshal(own, routes); err != nil {
 		c.fail("not a valid %s: %w", typeManager, err)
 		return
 	}
-	c.off = m.off
-	c.routes(routes, &h, m.named)
+	c.named, c.off = m.named, m.off
+	c.routes(routes, &h)
 	c.extra = append(c.extra, routes)
 }
 
-func (c *chainCompiler) compileManager(raw []byte) *manager {
+// compileManager returns a compiler of its own, which has collected what is to be said of the manager.
+func (c *chainCompiler) compileManager(raw []byte) *chainCompiler {
+	x := &chainCompiler{decoder: newDecoder(), from: &reader{graph: c.from.graph}, out: &compiledChain{out: &program.Chain{}}}
 	of := &hcmv3.HttpConnectionManager{}
 	if err := proto.Unmarshal(raw, of); err != nil {
-		return &manager{errs: []error{fmt.Errorf("not a valid %s: %w", typeManager, err)}, findings: &tally{}}
+		x.fail("not a valid %s: %w", typeManager, err)
+		return x
 	}
-	// A compiler of its own collects what is to be said of the manager.
-	x := &chainCompiler{decoder: newDecoder(), from: &reader{graph: c.from.graph}, out: &compiledChain{out: &program.Chain{}}}
-	named := x.http(of)
-	return &manager{
-		http: x.out.out.HTTP, named: named, off: x.off, notes: x.out.notes, awaits: x.out.awaits, errs: x.errs, inputs: x.from.inputs,
-		findings: c.from.census.take(x.decoder, append(x.extra, of)...),
-	}
+	x.http(of)
+	x.out.findings = []*tally{c.from.census.take(x.decoder, append(x.extra, of)...)}
+	x.decoder, x.extra = nil, nil // thousands of services may have a manager each: what was decoded can go
+	return x
 }
