@@ -53,7 +53,7 @@ func (g *graph) listener(name string, r Resource, old *compiledListener) *compil
 	l, chains, err := r.take()
 	if err != nil { // it refuses wherever it may stand
 		out.socket = &program.Listener{Name: name, Refused: err}
-		out.dispatch = &program.Dispatch{Name: name, Ranges: program.NewRanges(), Refused: err}
+		out.dispatch = &program.Dispatch{Name: name, Ranges: program.NewRanges(0), Refused: err}
 		return out
 	}
 	c := &listenerCompiler{decoder: newDecoder(), graph: g, listener: l, out: out, old: old}
@@ -266,7 +266,7 @@ func (c *listenerCompiler) dispatch(l *listenerv3.Listener, logs []filter.Access
 		errs = append(errs, errors.New("filter_chains: there is none"))
 	}
 	if out.Ranges == nil {
-		out.Ranges = program.NewRanges()
+		out.Ranges = program.NewRanges(0)
 	}
 	c.out.dispatch, c.out.ranges = out, m.kept
 	c.out.findings, c.out.notes = append(m.findings, c.census.take(c.decoder, l)), append(c.out.notes, m.refused...)

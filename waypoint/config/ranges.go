@@ -135,8 +135,7 @@ func (m *matching) compileRange(raw []byte) *compiledRange {
 
 // single makes a table of addresses, which istiod sends for services. It returns nil if one is a prefix, or is there twice.
 func single(all []addressRange, last *program.PortMatch) *program.Ranges {
-	out := program.NewRanges()
-	out.Reserve(len(all))
+	out := program.NewRanges(len(all))
 	for _, r := range all {
 		if !r.prefix.IsSingleIP() || !out.Add(r.prefix, mergePorts(r.to, last)) {
 			return nil
@@ -151,41 +150,30 @@ func fallThrough(all []addressRange, last *program.PortMatch) *program.Ranges {
 	if out := single(all, last); out != nil {
 		return out
 	}
-	into := program.NewRanges()
-	// Equal prefixes are a list: first has the index of the first, next that of the one after.
-	first, next, end := make(map[netip.Prefix]int, len(all)), make([]int, len(all)), make([]int, len(all))
+	// own is what the ranges with a prefix lead to; inherited is the same for longer prefixes, without the exclusive ones.
+	type leads struct{ own, inherited *program.PortMatch }
+	of := make(map[netip.Prefix]leads, len(all))
 	var lengths []int
-	for i, r := range all {
-		next[i] = -1
+	for _, r := range all {
+		l := of[r.prefix]
+		if l.own == nil || !r.exclusive {
+			l.own = mergePorts(l.own, r.to)
+		}
+		if !r.exclusive {
+			l.inherited = mergePorts(l.inherited, r.to)
+		}
+		of[r.prefix] = l
 		if !slices.Contains(lengths, r.prefix.Bits()) {
 			lengths = append(lengths, r.prefix.Bits())
 		}
-		if k, ok := first[r.prefix]; ok {
-			next[end[k]], end[k] = i, i
-			continue
-		}
-		first[r.prefix], end[i] = i, i
 	}
 	slices.Sort(lengths)
-	slices.Reverse(lengths)
-	into.Reserve(len(first))
-	for p := range first {
-		var to *program.PortMatch
-		begun := false
-		for _, bits := range lengths {
-			if bits > p.Bits() {
-				continue
-			}
-			around, err := p.Addr().Prefix(bits)
-			if err != nil {
-				continue // an IPv6 length and an IPv4 address
-			}
-			i, ok := first[around]
-			for ; ok && i >= 0; i = next[i] {
-				if !begun || !all[i].exclusive {
-					to = mergePorts(to, all[i].to)
-				}
-				begun = true
+	into := program.NewRanges(len(of))
+	for p, l := range of {
+		to := l.own
+		for _, bits := range slices.Backward(lengths) {
+			if bits < p.Bits() {
+				to = mergePorts(to, of[netip.PrefixFrom(p.Addr(), bits).Masked()].inherited)
 			}
 		}
 		into.Add(p, mergePorts(to, last))

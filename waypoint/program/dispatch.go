@@ -23,20 +23,13 @@ func (s PortSet) Has(port uint16) bool {
 // one listed first wins. A service's VIPs are all /32 or /128, so the exact map answers nearly always.
 type Ranges struct {
 	exact    map[netip.Addr]*PortMatch
-	prefixes map[int]map[netip.Prefix]*PortMatch // by length, for those that are no single address
-	lengths  []int                               // descending
+	prefixes map[netip.Prefix]*PortMatch // those that are no single address
+	lengths  []int                       // of these, descending
 }
 
-// NewRanges makes an empty table.
-func NewRanges() *Ranges {
-	return &Ranges{exact: map[netip.Addr]*PortMatch{}, prefixes: map[int]map[netip.Prefix]*PortMatch{}}
-}
-
-// Reserve makes room for n addresses, before any is added.
-func (r *Ranges) Reserve(n int) {
-	if len(r.exact) == 0 {
-		r.exact = make(map[netip.Addr]*PortMatch, n)
-	}
+// NewRanges makes an empty table, with room for n addresses.
+func NewRanges(n int) *Ranges {
+	return &Ranges{exact: make(map[netip.Addr]*PortMatch, n), prefixes: map[netip.Prefix]*PortMatch{}}
 }
 
 // Add enters a prefix. An equal one that is there already stays, and Add returns false.
@@ -52,16 +45,13 @@ func (r *Ranges) Add(p netip.Prefix, m *PortMatch) bool {
 		}
 		return !there
 	}
-	byLen := r.prefixes[p.Bits()]
-	if byLen == nil {
-		byLen = map[netip.Prefix]*PortMatch{}
-		r.prefixes[p.Bits()] = byLen
+	if !slices.Contains(r.lengths, p.Bits()) {
 		r.lengths = append(r.lengths, p.Bits())
 		slices.SortFunc(r.lengths, func(a, b int) int { return b - a })
 	}
-	_, there := byLen[p]
+	_, there := r.prefixes[p]
 	if !there {
-		byLen[p] = m
+		r.prefixes[p] = m
 	}
 	return !there
 }
@@ -76,7 +66,7 @@ func (r *Ranges) Lookup(a netip.Addr) *PortMatch {
 	}
 	for _, bits := range r.lengths {
 		if p, err := a.Prefix(bits); err == nil {
-			if m, ok := r.prefixes[bits][p]; ok {
+			if m, ok := r.prefixes[p]; ok {
 				return m
 			}
 		}
@@ -89,10 +79,8 @@ func (r *Ranges) All(f func(netip.Prefix, *PortMatch)) {
 	for a, m := range r.exact {
 		f(netip.PrefixFrom(a, a.BitLen()), m)
 	}
-	for _, byLen := range r.prefixes {
-		for p, m := range byLen {
-			f(p, m)
-		}
+	for p, m := range r.prefixes {
+		f(p, m)
 	}
 }
 

@@ -9,7 +9,7 @@ func leaf(name string) *ProtocolMatch { return &ProtocolMatch{Chain: &Chain{Name
 
 // Longest prefix wins, of equal ones the first; an address in several families is one.
 func TestRanges(t *testing.T) {
-	r := NewRanges()
+	r := NewRanges(0)
 	for _, e := range []struct{ prefix, name string }{
 		{"10.0.0.0/8", "eight"}, {"10.1.0.0/16", "sixteen"}, {"10.1.2.3/32", "single"}, {"10.1.2.3/32", "too late"},
 		{"::ffff:10.9.9.9/128", "mapped"}, {"fd00::/8", "six"}, {"10.1.77.1/16", "too late"},
@@ -35,7 +35,7 @@ func TestRanges(t *testing.T) {
 
 // An address's ports are looked up exactly; a leaf may depend on what was sniffed.
 func TestDispatch(t *testing.T) {
-	d := &Dispatch{Ranges: NewRanges(), HTTPInspector: true, HTTPInspectorDisabled: PortSet{{80, 81}, {443, 444}}}
+	d := &Dispatch{Ranges: NewRanges(0), HTTPInspector: true, HTTPInspectorDisabled: PortSet{{80, 81}, {443, 444}}}
 	sniffed := &ProtocolMatch{HTTP11: &Chain{Name: "http"}, H2C: &Chain{Name: "http"}, Else: &Chain{Name: "tcp"}}
 	d.Ranges.Add(netip.MustParsePrefix("10.96.0.1/32"), &PortMatch{Ports: map[uint16]*ProtocolMatch{80: leaf("web"), 7000: sniffed}})
 	d.Authorities = map[string]*PortMatch{"svc.test:80": {Any: leaf("by name")}}
