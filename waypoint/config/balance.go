@@ -3,20 +3,12 @@ package config
 import (
 	"time"
 
-	"google.golang.org/protobuf/types/known/wrapperspb"
-
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
-
-func uint32or(w *wrapperspb.UInt32Value, def uint32) uint32 {
-	if w == nil {
-		return def
-	}
-	return w.GetValue()
-}
 
 // circuitBreakers reads the thresholds of default priority; no route of a waypoint has the other.
 func circuitBreakers(c *clusterv3.CircuitBreakers) program.CircuitBreakers {
@@ -25,16 +17,12 @@ func circuitBreakers(c *clusterv3.CircuitBreakers) program.CircuitBreakers {
 		if t.GetPriority() != corev3.RoutingPriority_DEFAULT {
 			continue
 		}
-		out.MaxConnections = uint32or(t.GetMaxConnections(), out.MaxConnections)
-		out.MaxPending = uint32or(t.GetMaxPendingRequests(), out.MaxPending)
-		out.MaxRequests = uint32or(t.GetMaxRequests(), out.MaxRequests)
-		out.MaxRetries = uint32or(t.GetMaxRetries(), out.MaxRetries)
+		out.MaxConnections = setting.Or(t.GetMaxConnections(), out.MaxConnections)
+		out.MaxPending = setting.Or(t.GetMaxPendingRequests(), out.MaxPending)
+		out.MaxRequests = setting.Or(t.GetMaxRequests(), out.MaxRequests)
+		out.MaxRetries = setting.Or(t.GetMaxRetries(), out.MaxRetries)
 		if b := t.GetRetryBudget(); b != nil {
-			rb := &program.RetryBudget{Percent: 20, MinConcurrency: uint32or(b.GetMinRetryConcurrency(), 3)}
-			if p := b.GetBudgetPercent(); p != nil {
-				rb.Percent = p.GetValue()
-			}
-			out.RetryBudget = rb
+			out.RetryBudget = &program.RetryBudget{Percent: setting.Or(b.GetBudgetPercent(), 20), MinConcurrency: setting.Or(b.GetMinRetryConcurrency(), 3)}
 		}
 		break // Envoy takes the first of a priority
 	}
@@ -47,28 +35,28 @@ func outlierDetection(o *clusterv3.OutlierDetection) *program.OutlierDetection {
 		return nil
 	}
 	out := &program.OutlierDetection{
-		Consecutive5xx:                uint32or(o.GetConsecutive_5Xx(), 5),
-		EnforceConsecutive5xx:         uint32or(o.GetEnforcingConsecutive_5Xx(), 100),
-		ConsecutiveGatewayFailure:     uint32or(o.GetConsecutiveGatewayFailure(), 5),
-		EnforceGatewayFailure:         uint32or(o.GetEnforcingConsecutiveGatewayFailure(), 0),
+		Consecutive5xx:                setting.Or(o.GetConsecutive_5Xx(), 5),
+		EnforceConsecutive5xx:         setting.Or(o.GetEnforcingConsecutive_5Xx(), 100),
+		ConsecutiveGatewayFailure:     setting.Or(o.GetConsecutiveGatewayFailure(), 5),
+		EnforceGatewayFailure:         setting.Or(o.GetEnforcingConsecutiveGatewayFailure(), 0),
 		SplitLocalOrigin:              o.GetSplitExternalLocalOriginErrors(),
-		ConsecutiveLocalOriginFailure: uint32or(o.GetConsecutiveLocalOriginFailure(), 5),
-		EnforceLocalOrigin:            uint32or(o.GetEnforcingConsecutiveLocalOriginFailure(), 100),
-		Interval:                      duration(o.GetInterval(), 10*time.Second),
-		BaseEjectionTime:              duration(o.GetBaseEjectionTime(), 30*time.Second),
-		MaxEjectionPercent:            uint32or(o.GetMaxEjectionPercent(), 10),
+		ConsecutiveLocalOriginFailure: setting.Or(o.GetConsecutiveLocalOriginFailure(), 5),
+		EnforceLocalOrigin:            setting.Or(o.GetEnforcingConsecutiveLocalOriginFailure(), 100),
+		Interval:                      setting.Duration(o.GetInterval(), 10*time.Second),
+		BaseEjectionTime:              setting.Duration(o.GetBaseEjectionTime(), 30*time.Second),
+		MaxEjectionPercent:            setting.Or(o.GetMaxEjectionPercent(), 10),
 		BoundsSilence:                 o.GetMaxEjectionPercent() != nil,
 	}
 	if enforce, local := o.GetEnforcingFailurePercentage().GetValue(), o.GetEnforcingFailurePercentageLocalOrigin().GetValue(); enforce+local > 0 {
 		out.FailurePercentage = &program.FailurePercentage{
-			Threshold:    uint32or(o.GetFailurePercentageThreshold(), 85),
-			MinRequests:  uint32or(o.GetFailurePercentageRequestVolume(), 50),
-			MinHosts:     uint32or(o.GetFailurePercentageMinimumHosts(), 5),
+			Threshold:    setting.Or(o.GetFailurePercentageThreshold(), 85),
+			MinRequests:  setting.Or(o.GetFailurePercentageRequestVolume(), 50),
+			MinHosts:     setting.Or(o.GetFailurePercentageMinimumHosts(), 5),
 			Enforce:      enforce,
 			EnforceLocal: local,
 		}
 	}
 	// Envoy: max_ejection_time is 300 s, or base_ejection_time if that is longer.
-	out.MaxEjectionTime = duration(o.GetMaxEjectionTime(), max(300*time.Second, out.BaseEjectionTime))
+	out.MaxEjectionTime = setting.Duration(o.GetMaxEjectionTime(), max(300*time.Second, out.BaseEjectionTime))
 	return out
 }

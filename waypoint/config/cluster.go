@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -144,7 +145,7 @@ func (d *decoder) base(c *clusterv3.Cluster) *clusterBase {
 	b := &clusterBase{orig: c.GetOriginalDstLbConfig()}
 	out := &b.out
 	errs := []error{b.setType(d, c)}
-	out.ConnectTimeout = duration(c.GetConnectTimeout(), defaultConnectTimeout)
+	out.ConnectTimeout = setting.Duration(c.GetConnectTimeout(), defaultConnectTimeout)
 
 	out.LB, b.notes = d.loadBalancing(c)
 	out.Limits = circuitBreakers(c.GetCircuitBreakers())
@@ -233,8 +234,8 @@ func (b *clusterBase) setType(d *decoder, c *clusterv3.Cluster) error {
 			b.out.Type = program.LogicalDNS
 		}
 		b.out.DNS = &program.DNS{
-			RefreshRate: duration(c.GetDnsRefreshRate(), 5*time.Second), // Envoy's default
-			Jitter:      duration(c.GetDnsJitter(), 0),
+			RefreshRate: setting.Duration(c.GetDnsRefreshRate(), 5*time.Second), // Envoy's default
+			Jitter:      c.GetDnsJitter().AsDuration(),
 			RespectTTL:  c.GetRespectDnsTtl(),
 			KeepsLast:   c.GetType() == clusterv3.Cluster_LOGICAL_DNS,
 			Family:      dnsFamily(c.GetDnsLookupFamily()),

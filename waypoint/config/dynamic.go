@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	dynamicv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/clusters/dynamic_forward_proxy/v3"
@@ -29,12 +30,12 @@ func (b *clusterBase) dynamic(d *decoder, ct *clusterv3.Cluster_CustomClusterTyp
 	b.out.Type = program.DynamicDNS
 	b.out.Dynamic = &program.Dynamic{ // with Envoy's defaults
 		Family:     dnsFamily(cache.GetDnsLookupFamily()),
-		Refresh:    duration(cache.GetDnsRefreshRate(), time.Minute),
-		MinRefresh: duration(cache.GetDnsMinRefreshRate(), 5*time.Second),
-		Timeout:    duration(cache.GetDnsQueryTimeout(), 5*time.Second),
-		Forget:     duration(cache.GetHostTtl(), 5*time.Minute),
-		MaxNames:   int(uint32or(cache.GetMaxHosts(), 1024)),
-		MaxWaiting: int(uint32or(cache.GetDnsCacheCircuitBreaker().GetMaxPendingRequests(), 1024)),
+		Refresh:    setting.Duration(cache.GetDnsRefreshRate(), time.Minute),
+		MinRefresh: setting.Duration(cache.GetDnsMinRefreshRate(), 5*time.Second),
+		Timeout:    setting.Duration(cache.GetDnsQueryTimeout(), 5*time.Second),
+		Forget:     setting.Duration(cache.GetHostTtl(), 5*time.Minute),
+		MaxNames:   int(setting.Or(cache.GetMaxHosts(), 1024)),
+		MaxWaiting: int(setting.Or(cache.GetDnsCacheCircuitBreaker().GetMaxPendingRequests(), 1024)),
 	}
 	return nil
 }

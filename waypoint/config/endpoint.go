@@ -11,10 +11,10 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
-	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 )
 
 func withPort(a netip.AddrPort, port uint16) netip.AddrPort {
@@ -86,7 +86,7 @@ func (b *clusterBase) endpoint(loc *endpointv3.LocalityLbEndpoints, lb *endpoint
 	addr := lb.GetEndpoint().GetAddress()
 	ep := &program.Endpoint{
 		Health:   health(lb.GetHealthStatus()),
-		Weight:   max(1, uint32or(lb.GetLoadBalancingWeight(), 1)),
+		Weight:   max(1, setting.Or(lb.GetLoadBalancingWeight(), 1)),
 		Priority: loc.GetPriority(),
 		Locality: program.Locality{
 			Region: loc.GetLocality().GetRegion(), Zone: loc.GetLocality().GetZone(), SubZone: loc.GetLocality().GetSubZone(),
@@ -116,15 +116,8 @@ func dropped(list []*endpointv3.ClusterLoadAssignment_Policy_DropOverload) float
 	if len(list) == 0 {
 		return 0
 	}
-	p := list[0].GetDropPercentage()
-	of := 100.0
-	switch p.GetDenominator() {
-	case typev3.FractionalPercent_TEN_THOUSAND:
-		of = 1e4
-	case typev3.FractionalPercent_MILLION:
-		of = 1e6
-	}
-	return float64(p.GetNumerator()) / of
+	n, of := setting.Fraction(list[0].GetDropPercentage())
+	return float64(n) / float64(of)
 }
 
 func socketKey(a *corev3.SocketAddress) string {

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -35,9 +36,7 @@ func (d *decoder) loadBalancing(c *clusterv3.Cluster) (lb program.LB, notes []st
 		MaglevTable:    65537, // Envoy
 	}
 	common := c.GetCommonLbConfig()
-	if p := common.GetHealthyPanicThreshold(); p != nil {
-		lb.PanicThreshold = p.GetValue()
-	}
+	lb.PanicThreshold = setting.Or(common.GetHealthyPanicThreshold(), lb.PanicThreshold)
 	lb.LocalityWeighted = common.GetLocalityWeightedLbConfig() != nil
 	if p := c.GetLoadBalancingPolicy(); p != nil {
 		return lb, d.lbExtensions(&lb, p, false)
@@ -62,13 +61,9 @@ func (d *decoder) loadBalancing(c *clusterv3.Cluster) (lb program.LB, notes []st
 	default:
 		notes = append(notes, instead("lb_policy", c.GetLbPolicy()))
 	}
-	lb.ChoiceCount = uint32or(c.GetLeastRequestLbConfig().GetChoiceCount(), lb.ChoiceCount)
-	if w := c.GetRingHashLbConfig().GetMinimumRingSize(); w != nil {
-		lb.MinRingSize = w.GetValue()
-	}
-	if w := c.GetMaglevLbConfig().GetTableSize(); w != nil {
-		lb.MaglevTable = w.GetValue()
-	}
+	lb.ChoiceCount = setting.Or(c.GetLeastRequestLbConfig().GetChoiceCount(), lb.ChoiceCount)
+	lb.MinRingSize = setting.Or(c.GetRingHashLbConfig().GetMinimumRingSize(), lb.MinRingSize)
+	lb.MaglevTable = setting.Or(c.GetMaglevLbConfig().GetTableSize(), lb.MaglevTable)
 	return lb, notes
 }
 
@@ -123,7 +118,7 @@ func (d *decoder) lbExtension(lb *program.LB, a *anypb.Any, within bool) (notes 
 		weighted(m.GetLocalityLbConfig())
 	case *leastv3.LeastRequest:
 		lb.Policy = program.LeastRequest
-		lb.ChoiceCount = uint32or(m.GetChoiceCount(), lb.ChoiceCount)
+		lb.ChoiceCount = setting.Or(m.GetChoiceCount(), lb.ChoiceCount)
 		slowly(m.GetSlowStartConfig())
 		weighted(m.GetLocalityLbConfig())
 	case *randomv3.Random:
@@ -131,15 +126,11 @@ func (d *decoder) lbExtension(lb *program.LB, a *anypb.Any, within bool) (notes 
 		weighted(m.GetLocalityLbConfig())
 	case *ringv3.RingHash:
 		lb.Policy = program.RingHash
-		if w := m.GetMinimumRingSize(); w != nil {
-			lb.MinRingSize = w.GetValue()
-		}
+		lb.MinRingSize = setting.Or(m.GetMinimumRingSize(), lb.MinRingSize)
 		lb.LocalityWeighted = lb.LocalityWeighted || m.GetLocalityWeightedLbConfig() != nil
 	case *maglevv3.Maglev:
 		lb.Policy = program.Maglev
-		if w := m.GetTableSize(); w != nil {
-			lb.MaglevTable = w.GetValue()
-		}
+		lb.MaglevTable = setting.Or(m.GetTableSize(), lb.MaglevTable)
 		lb.LocalityWeighted = lb.LocalityWeighted || m.GetLocalityWeightedLbConfig() != nil
 	case *providedv3.ClusterProvided:
 		lb.Policy = program.ClusterProvided
@@ -160,17 +151,13 @@ func (d *decoder) lbExtension(lb *program.LB, a *anypb.Any, within bool) (notes 
 
 // loadReports fills in Envoy's defaults.
 func loadReports(m *byloadv3.ClientSideWeightedRoundRobin) *program.LoadReports {
-	out := &program.LoadReports{
-		Blackout:     duration(m.GetBlackoutPeriod(), 10*time.Second),
-		Expiration:   duration(m.GetWeightExpirationPeriod(), 3*time.Minute),
-		Update:       max(duration(m.GetWeightUpdatePeriod(), time.Second), 100*time.Millisecond),
-		ErrorPenalty: 1,
+	return &program.LoadReports{
+		Blackout:     setting.Duration(m.GetBlackoutPeriod(), 10*time.Second),
+		Expiration:   setting.Duration(m.GetWeightExpirationPeriod(), 3*time.Minute),
+		Update:       max(setting.Duration(m.GetWeightUpdatePeriod(), time.Second), 100*time.Millisecond),
+		ErrorPenalty: max(float64(setting.Or(m.GetErrorUtilizationPenalty(), 1)), 0),
 		Metrics:      m.GetMetricNamesForComputingUtilization(),
 	}
-	if p := m.GetErrorUtilizationPenalty(); p != nil {
-		out.ErrorPenalty = max(float64(p.GetValue()), 0)
-	}
-	return out
 }
 
 // slowStart fills in Envoy's defaults.
@@ -178,12 +165,9 @@ func slowStart(window *durationpb.Duration, aggression *corev3.RuntimeDouble, le
 	if window.AsDuration() <= 0 {
 		return nil
 	}
-	s := &program.SlowStart{Window: window.AsDuration(), Aggression: 1, MinWeight: 0.1}
+	s := &program.SlowStart{Window: window.AsDuration(), Aggression: 1, MinWeight: min(max(setting.Or(least, 10)/100, 0), 1)}
 	if a := aggression.GetDefaultValue(); a > 0 {
 		s.Aggression = a
-	}
-	if least != nil {
-		s.MinWeight = min(max(least.GetValue()/100, 0), 1)
 	}
 	return s
 }

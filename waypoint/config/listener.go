@@ -11,6 +11,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
@@ -221,7 +222,7 @@ const defaultInspectTimeout = 15 * time.Second
 func (c *listenerCompiler) dispatch(l *listenerv3.Listener, logs []filter.AccessLog) {
 	out := &program.Dispatch{
 		Name:              l.GetName(),
-		InspectTimeout:    duration(l.GetListenerFiltersTimeout(), defaultInspectTimeout),
+		InspectTimeout:    setting.Duration(l.GetListenerFiltersTimeout(), defaultInspectTimeout),
 		ContinueOnTimeout: l.GetContinueOnListenerFiltersTimeout(),
 		Logs:              logs,
 	}

@@ -7,9 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"google.golang.org/protobuf/types/known/durationpb"
-
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/matcher/v3"
@@ -43,9 +42,7 @@ func (d *decoder) upstreamHTTP(c *clusterv3.Cluster, out *program.Cluster) (note
 		}
 		out.Heads.Case = d.headerCase(h1)
 		upstreamCommon(out, common)
-		if maxReq != nil {
-			out.MaxRequests = maxReq.GetValue()
-		}
+		out.MaxRequests = setting.Or(maxReq, out.MaxRequests)
 		if c.GetClusterType() != nil { // names that clients choose are verified unless somebody says otherwise
 			out.AutoSNI, out.AutoSANValidation = true, true
 		}
@@ -109,10 +106,10 @@ func errorStatuses(m *matcherv3.MatchPredicate) (out []int) {
 }
 
 func upstreamCommon(out *program.Cluster, o *corev3.HttpProtocolOptions) {
-	out.IdleTimeout = duration(o.GetIdleTimeout(), out.IdleTimeout)
-	out.MaxConnectionDuration = duration(o.GetMaxConnectionDuration(), 0)
+	out.IdleTimeout = setting.Duration(o.GetIdleTimeout(), out.IdleTimeout)
+	out.MaxConnectionDuration = o.GetMaxConnectionDuration().AsDuration()
 	out.MaxRequests = o.GetMaxRequestsPerConnection().GetValue()
-	out.MaxStreamDuration = duration(o.GetMaxStreamDuration(), 0)
+	out.MaxStreamDuration = o.GetMaxStreamDuration().AsDuration()
 	out.Heads.MaxBytes = int(min(o.GetMaxResponseHeadersKb().GetValue(), maxHeadKiB)) << 10
 	out.Heads.MaxFields = int(o.GetMaxHeadersCount().GetValue())
 }
@@ -123,15 +120,7 @@ func http2(o *corev3.Http2ProtocolOptions) program.HTTP2 {
 		InitialStreamWindow:     o.GetInitialStreamWindowSize().GetValue(),
 		InitialConnectionWindow: o.GetInitialConnectionWindowSize().GetValue(),
 		AllowConnect:            o.GetAllowConnect(),
-		KeepaliveInterval:       duration(o.GetConnectionKeepalive().GetInterval(), 0),
-		KeepaliveTimeout:        duration(o.GetConnectionKeepalive().GetTimeout(), 0),
+		KeepaliveInterval:       o.GetConnectionKeepalive().GetInterval().AsDuration(),
+		KeepaliveTimeout:        o.GetConnectionKeepalive().GetTimeout().AsDuration(),
 	}
-}
-
-// duration returns d, or def if it is not set.
-func duration(d *durationpb.Duration, def time.Duration) time.Duration {
-	if d == nil {
-		return def
-	}
-	return d.AsDuration()
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 	"github.com/gowaypoint/gowaypoint/waypoint/fields"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
@@ -197,7 +198,7 @@ func (c *compiler) route(r *routev3.Route, path string, v *routev3.VirtualHost, 
 	out := &Route{
 		Name: r.GetName(), Metadata: r.GetMetadata(), Host: host,
 		Operation:          r.GetDecorator().GetOperation(),
-		PropagateOperation: r.GetDecorator() != nil && (r.GetDecorator().GetPropagate() == nil || r.GetDecorator().GetPropagate().GetValue()),
+		PropagateOperation: r.GetDecorator() != nil && setting.Or(r.GetDecorator().GetPropagate(), true),
 		Refused:            errors.Join(c.refused, c.audit(r.ProtoReflect(), path)),
 	}
 	refused, err := c.match(&out.Match, r.GetMatch(), path+".match")
@@ -238,12 +239,8 @@ func (c *compiler) fraction(f *corev3.RuntimeFractionalPercent, path string) *Fr
 	if key := f.GetRuntimeKey(); key != "" {
 		c.note(path+".runtime_key", fmt.Sprintf("there is no runtime; %q has its default value", key))
 	}
-	p := f.GetDefaultValue()
-	d := []uint32{100, 10_000, 1_000_000}
-	if uint(p.GetDenominator()) >= uint(len(d)) { // an enum may be negative
-		return &Fraction{p.GetNumerator(), 100}
-	}
-	return &Fraction{p.GetNumerator(), d[p.GetDenominator()]}
+	n, of := setting.Fraction(f.GetDefaultValue())
+	return &Fraction{n, of}
 }
 
 // audit notes the fields that are set and not honoured, by path, in the message and in those of this API that it holds, down to virtual

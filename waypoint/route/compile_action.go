@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -11,6 +12,9 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+	"google.golang.org/protobuf/types/known/durationpb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 )
 
 // defaultTimeout is Envoy's for a route without one. istiod always sends one, mostly 0s.
@@ -19,7 +23,7 @@ const defaultTimeout = 15 * time.Second
 // forward compiles a RouteAction. refused: it stands, but what it asks for cannot be done.
 func (c *compiler) forward(a *routev3.RouteAction, path string, m *Match, v *routev3.VirtualHost) (f *Forward, refused, err error) {
 	f = &Forward{
-		NotFoundStatus: 503, Timeout: defaultTimeout,
+		NotFoundStatus: 503, Timeout: setting.Duration(a.GetTimeout(), defaultTimeout),
 		PrefixRewrite: a.GetPrefixRewrite(), match: m,
 		AppendXFH: a.GetAppendXForwardedHost(),
 	}
@@ -173,32 +177,28 @@ func Substitution(s string, groups int) (string, bool) {
 	return b.String(), true
 }
 
-// timeouts reads timeout and the deprecated max_grpc_timeout, which istiod sends alike. With max_stream_duration Envoy looks
+// timeouts reads the limits beside timeout. istiod sends the deprecated max_grpc_timeout like that one. With max_stream_duration Envoy looks
 // at that instead of max_grpc_timeout; its limit on grpc-timeout is taken as one here.
 func (c *compiler) timeouts(f *Forward, a *routev3.RouteAction, path string) {
-	if t := a.GetTimeout(); t != nil {
-		f.Timeout = t.AsDuration()
-	}
-	if t := a.GetIdleTimeout(); t != nil {
-		if f.IdleTimeout = t.AsDuration(); f.IdleTimeout == 0 {
-			f.IdleTimeout = -1
-		}
-	}
+	f.IdleTimeout, f.MaxStreamDuration = override(a.GetIdleTimeout()), override(a.GetMaxStreamDuration().GetMaxStreamDuration())
 	if a.GetMaxStreamDuration() == nil {
 		if t := a.GetMaxGrpcTimeout(); t != nil {
 			f.GRPCTimeout, f.MaxGRPCTimeout = true, t.AsDuration()
 		}
 		return
 	}
-	if t := a.GetMaxStreamDuration().GetMaxStreamDuration(); t != nil {
-		if f.MaxStreamDuration = t.AsDuration(); f.MaxStreamDuration == 0 {
-			f.MaxStreamDuration = -1
-		}
-	}
 	if t := a.GetMaxStreamDuration().GetGrpcTimeoutHeaderMax(); t != nil {
 		f.GRPCTimeout, f.MaxGRPCTimeout = true, t.AsDuration()
 		c.note(path+".max_stream_duration.grpc_timeout_header_max", "is taken as max_grpc_timeout")
 	}
+}
+
+// override reads a limit that takes the place of the connection manager's: 0 if it is not set, negative if there is to be none.
+func override(d *durationpb.Duration) time.Duration {
+	if d == nil {
+		return 0
+	}
+	return cmp.Or(d.AsDuration(), -1)
 }
 
 func (f *Forward) upgrades(list []*routev3.RouteAction_UpgradeConfig) error {
@@ -210,7 +210,7 @@ func (f *Forward) upgrades(list []*routev3.RouteAction_UpgradeConfig) error {
 		if f.Upgrades == nil {
 			f.Upgrades = map[string]bool{}
 		}
-		on := u.GetEnabled() == nil || u.GetEnabled().GetValue()
+		on := setting.Or(u.GetEnabled(), true)
 		f.Upgrades[token] = on
 		if u.GetConnectConfig() != nil {
 			if token != "connect" {

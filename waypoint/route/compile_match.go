@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
@@ -19,7 +20,7 @@ func lowerName(name string) string { return strings.ToLower(name) }
 // before all requests that it could be meant for.
 func (c *compiler) match(out *Match, m *routev3.RouteMatch, path string) (refused, err error) {
 	*out = Match{
-		IgnoreCase: m.GetCaseSensitive() != nil && !m.GetCaseSensitive().GetValue(),
+		IgnoreCase: !setting.Or(m.GetCaseSensitive(), true),
 		GRPC:       m.GetGrpc() != nil,
 		Presented:  optional(m.GetTlsContext().GetPresented()),
 		Validated:  optional(m.GetTlsContext().GetValidated()),

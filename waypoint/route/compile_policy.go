@@ -10,6 +10,8 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	previoushostsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/retry/host/previous_hosts/v3"
 	prioritiesv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/retry/priority/previous_priorities/v3"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 )
 
 const (
@@ -24,7 +26,7 @@ func (c *compiler) retry(p *routev3.RetryPolicy, path string) (*Retry, error) {
 		return nil, nil
 	}
 	r := &Retry{
-		On: ParseRetryOn(p.GetRetryOn()), Max: 1, HostAttempts: 1, // Envoy's defaults
+		On: ParseRetryOn(p.GetRetryOn()), Max: setting.Or(p.GetNumRetries(), 1), HostAttempts: 1, // Envoy's defaults
 		PerTryTimeout: p.GetPerTryTimeout().AsDuration(), PerTryIdleTimeout: p.GetPerTryIdleTimeout().AsDuration(),
 		BackoffBase: defaultBackoff,
 	}
@@ -32,9 +34,6 @@ func (c *compiler) retry(p *routev3.RetryPolicy, path string) (*Retry, error) {
 		if t = strings.TrimSpace(t); t != "" && retryTokens[t] == 0 {
 			c.note(path+".retry_on", fmt.Sprintf("%q is no condition that is known; statuses belong into retriable_status_codes", t))
 		}
-	}
-	if n := p.GetNumRetries(); n != nil {
-		r.Max = n.GetValue()
 	}
 	if n := p.GetHostSelectionRetryMaxAttempts(); n > 0 {
 		r.HostAttempts = int(min(n, 1<<16))

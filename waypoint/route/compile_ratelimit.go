@@ -11,6 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	xdscorev3 "github.com/cncf/xds/go/xds/core/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -118,14 +119,8 @@ func (c *compiler) limitAction(path string, a *routev3.RateLimit_Action) (limitA
 	case *routev3.RateLimit_Action_RemoteAddress_:
 		return describeRemote, nil
 	case *routev3.RateLimit_Action_MaskedRemoteAddress_:
-		length := func(n *wrapperspb.UInt32Value, all int) int {
-			if n == nil {
-				return all
-			}
-			return int(n.GetValue())
-		}
 		m := a.MaskedRemoteAddress
-		return describeMaskedRemote(length(m.GetV4PrefixMaskLen(), 32), length(m.GetV6PrefixMaskLen(), 128)), nil
+		return describeMaskedRemote(int(setting.Or(m.GetV4PrefixMaskLen(), 32)), int(setting.Or(m.GetV6PrefixMaskLen(), 128))), nil
 	case *routev3.RateLimit_Action_GenericKey_:
 		e := DescriptorEntry{cmp.Or(a.GenericKey.GetDescriptorKey(), "generic_key"), a.GenericKey.GetDescriptorValue()}
 		return func(*filter.Exchange) (DescriptorEntry, bool) { return e, true }, nil
@@ -177,7 +172,7 @@ func metadataFinder(k *metadatav3.MetadataKey, ofRoute bool) func(x *filter.Exch
 
 // matchAction describes the requests for which all conditions hold, or with expect_match: false the others.
 func matchAction[C any](key, value string, expect *wrapperspb.BoolValue, conditions []C, holds func(*C, *message.Head) bool) limitAction {
-	e, expected := DescriptorEntry{key, value}, expect == nil || expect.GetValue()
+	e, expected := DescriptorEntry{key, value}, setting.Or(expect, true)
 	return func(x *filter.Exchange) (DescriptorEntry, bool) {
 		for i := range conditions {
 			if !holds(&conditions[i], x.Request) {

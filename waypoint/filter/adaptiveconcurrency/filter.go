@@ -19,10 +19,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	adaptivev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/adaptive_concurrency/v3"
-	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
-	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
 // HTTP returns the compiler.
@@ -51,32 +50,17 @@ func compile(base, name string, c *adaptivev3.AdaptiveConcurrency, stats *metric
 	g := c.GetGradientControllerConfig()
 	few, all := g.GetMinRttCalcParams(), g.GetConcurrencyLimitParams()
 	p := parameters{
-		every: few.GetInterval().AsDuration(), fixed: few.GetFixedValue().AsDuration(), jitter: percent(few.GetJitter(), 15), buffer: percent(few.GetBuffer(), 25),
-		samples: int(or(few.GetRequestCount(), 50)), few: float64(or(few.GetMinConcurrency(), 3)),
-		update: all.GetConcurrencyUpdateInterval().AsDuration(), most: float64(or(all.GetMaxConcurrencyLimit(), 1000)),
-		quantile: percent(g.GetSampleAggregatePercentile(), 50),
+		every: few.GetInterval().AsDuration(), fixed: few.GetFixedValue().AsDuration(), jitter: setting.Or(few.GetJitter(), 15) / 100, buffer: setting.Or(few.GetBuffer(), 25) / 100,
+		samples: int(setting.Or(few.GetRequestCount(), 50)), few: float64(setting.Or(few.GetMinConcurrency(), 3)),
+		update: all.GetConcurrencyUpdateInterval().AsDuration(), most: float64(setting.Or(all.GetMaxConcurrencyLimit(), 1000)),
+		quantile: setting.Or(g.GetSampleAggregatePercentile(), 50) / 100,
 	}
-	p.least = float64(or(all.GetMinConcurrencyLimit(), uint32(p.few)))
+	p.least = float64(setting.Or(all.GetMinConcurrencyLimit(), uint32(p.few)))
 	if p.every == 0 && p.fixed == 0 {
 		return nil, errors.New("gradient_controller_config.min_rtt_calc_params: neither interval nor fixed_value is set")
 	}
 	f.limit = newGradient(p, time.Now())
 	return f, nil
-}
-
-// percent is a share; nil: otherwise, in percent.
-func percent(p *typev3.Percent, otherwise float64) float64 {
-	if p != nil {
-		otherwise = p.GetValue()
-	}
-	return otherwise / 100
-}
-
-func or(v *wrapperspb.UInt32Value, otherwise uint32) uint32 {
-	if v == nil {
-		return otherwise
-	}
-	return v.GetValue()
 }
 
 func (f *httpFilter) Name() string { return f.name }

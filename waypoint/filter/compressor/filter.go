@@ -29,6 +29,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	compressorv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/compressor/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
@@ -124,7 +125,7 @@ func compile(base, name string, c *compressorv3.Compressor, o Options) (filter.H
 
 func newDirection(stats *metrics.Stats, base string, c *compressorv3.Compressor_CommonDirectionConfig) (d direction, err error) {
 	d = direction{
-		enabled: c.GetEnabled().GetDefaultValue() == nil || c.GetEnabled().GetDefaultValue().GetValue(), shortest: uint64(c.GetMinContentLength().GetValue()), types: defaultTypes,
+		enabled: setting.Or(c.GetEnabled().GetDefaultValue(), true), shortest: uint64(c.GetMinContentLength().GetValue()), types: defaultTypes,
 		compressed: stats.EnvoyCounter(base + "compressed"), notCompressed: stats.EnvoyCounter(base + "not_compressed"),
 		tooSmall: stats.EnvoyCounter(base + "content_length_too_small"),
 		before:   stats.EnvoyCounter(base + "total_uncompressed_bytes"), after: stats.EnvoyCounter(base + "total_compressed_bytes"),

@@ -25,6 +25,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	corsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/cors/v3"
@@ -63,18 +64,9 @@ func compile(c *corsv3.CorsPolicy) (*policy, error) {
 	p := &policy{
 		methods: c.GetAllowMethods(), headers: c.GetAllowHeaders(), expose: c.GetExposeHeaders(), maxAge: c.GetMaxAge(),
 		credentials: c.GetAllowCredentials().GetValue(), privateNetwork: c.GetAllowPrivateNetworkAccess().GetValue(),
-		forward: true, // Envoy's default
-		enabled: consult.All,
+		forward: setting.Or(c.GetForwardNotMatchingPreflights(), true), // Envoy's default
 	}
-	if f := c.GetForwardNotMatchingPreflights(); f != nil {
-		p.forward = f.GetValue()
-	}
-	if e := c.GetFilterEnabled(); e != nil {
-		p.enabled = p.share("filter_enabled", e)
-	}
-	if e := c.GetShadowEnabled(); e != nil {
-		p.shadow = p.share("shadow_enabled", e)
-	}
+	p.enabled, p.shadow = p.share("filter_enabled", c.GetFilterEnabled(), consult.All), p.share("shadow_enabled", c.GetShadowEnabled(), consult.Share{})
 	var err error
 	if p.origins, err = route.CompileNames(&matcherv3.ListStringMatcher{Patterns: c.GetAllowOriginStringMatch()}); err != nil {
 		return nil, fmt.Errorf("allow_origin_string_match: %w", err)
@@ -82,11 +74,11 @@ func compile(c *corsv3.CorsPolicy) (*policy, error) {
 	return p, nil
 }
 
-func (p *policy) share(field string, f *corev3.RuntimeFractionalPercent) consult.Share {
+func (p *policy) share(field string, f *corev3.RuntimeFractionalPercent, otherwise consult.Share) consult.Share {
 	if f.GetRuntimeKey() != "" {
 		p.notes = append(p.notes, field+".runtime_key: there is no runtime; default_value counts")
 	}
-	return consult.NewShare(f, consult.All)
+	return consult.NewShare(f, otherwise)
 }
 
 // allows tells whether an origin may see the answers. A matcher that matches "*" matches everybody.

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 )
 
 // shortestFill is the shortest fill_interval that Envoy takes.
@@ -22,10 +24,7 @@ func newSize(c *typev3.TokenBucket) (size, error) {
 	if interval < shortestFill {
 		return size{}, errors.New("token_bucket.fill_interval: must be 50ms at least")
 	}
-	perFill := 1.0
-	if n := c.GetTokensPerFill(); n != nil {
-		perFill = float64(n.GetValue())
-	}
+	perFill := float64(setting.Or(c.GetTokensPerFill(), 1))
 	return size{max: float64(c.GetMaxTokens()), rate: perFill / float64(interval)}, nil
 }
 

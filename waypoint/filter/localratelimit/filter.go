@@ -35,6 +35,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	ratelimitv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
 	localv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/local_ratelimit/v3"
@@ -173,13 +174,7 @@ func (s *settings) parts(c *localv3.LocalRateLimit, o route.Options) error {
 
 func newPlan(c *localv3.LocalRateLimit) (*plan, error) {
 	const defaultKinds = 20 // Envoy's max_dynamic_descriptors
-	p := &plan{maxKinds: defaultKinds, allToo: true}
-	if too := c.GetAlwaysConsumeDefaultTokenBucket(); too != nil {
-		p.allToo = too.GetValue()
-	}
-	if n := c.GetMaxDynamicDescriptors(); n != nil {
-		p.maxKinds = n.GetValue()
-	}
+	p := &plan{maxKinds: setting.Or(c.GetMaxDynamicDescriptors(), defaultKinds), allToo: setting.Or(c.GetAlwaysConsumeDefaultTokenBucket(), true)}
 	if b := c.GetTokenBucket(); b != nil {
 		all, err := newSize(b)
 		if err != nil {
