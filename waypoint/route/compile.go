@@ -1,6 +1,7 @@
 package route
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -37,8 +38,8 @@ type Options struct {
 // What is valid and not honoured is named in notes, by field path. Where a request could pass, or go elsewhere, because of it,
 // the routes concerned are Refused besides.
 func Compile(rc *routev3.RouteConfiguration, o Options) (*Config, []string, error) {
-	c := &compiler{opt: o, config: rc, noted: map[string]bool{}}
-	c.opt.Format.OmitEmpty = true // an absent operator is no "-" in a header, as in Envoy
+	c := newCompiler(o)
+	c.config = rc
 	cfg, err := c.compile(rc)
 	if err != nil {
 		return nil, c.notes, fmt.Errorf("route configuration %q: %w", rc.GetName(), err)
@@ -53,9 +54,17 @@ type compiler struct {
 	config    *routev3.RouteConfiguration
 	notes     []string
 	noted     map[string]bool
-	// refused is why the configuration or the virtual host at hand refuses its routes.
+	// refused is why the route at hand refuses: what was found in it so far, in its virtual host and in the configuration.
 	refused error
 }
+
+func newCompiler(o Options) *compiler {
+	o.Format.OmitEmpty = true // an absent operator is no "-" in a header, as in Envoy
+	return &compiler{opt: o, noted: map[string]bool{}}
+}
+
+// refuse makes the routes at hand refuse their requests. The rest of the configuration is compiled all the same.
+func (c *compiler) refuse(err error) { c.refused = errors.Join(c.refused, err) }
 
 // note reports a field, once.
 func (c *compiler) note(field, why string) {
@@ -69,12 +78,13 @@ func (c *compiler) note(field, why string) {
 var errUnsupported = errors.New("is not supported")
 
 // spare turns an error about what is not supported into a refusal, and leaves others.
-func (c *compiler) spare(path string, err error) (refused, fatal error) {
+func (c *compiler) spare(path string, err error) error {
 	if !errors.Is(err, errUnsupported) {
-		return nil, err
+		return err
 	}
 	c.note(path, err.Error()+"; requests for it are refused")
-	return at(path, err), nil
+	c.refuse(at(path, err))
+	return nil
 }
 
 // at puts a field before an error. nil stays nil.
@@ -118,15 +128,13 @@ func (c *compiler) compile(rc *routev3.RouteConfiguration) (*Config, error) {
 		hosts:                           hostTable{ignorePort: rc.GetIgnorePortInHostMatching()},
 	}
 	cfg.hosts.header = lowerName(rc.GetVhostHeader())
-	refused := c.audit(rc.ProtoReflect(), "")
-	level, unsupported, err := c.level("", rc.GetRequestHeadersToAdd(), rc.GetRequestHeadersToRemove(),
+	c.audit(rc.ProtoReflect(), "")
+	err := c.level(&cfg.Level, "", rc.GetRequestHeadersToAdd(), rc.GetRequestHeadersToRemove(),
 		rc.GetResponseHeadersToAdd(), rc.GetResponseHeadersToRemove(), rc.GetTypedPerFilterConfig())
 	if err != nil {
 		return nil, err
 	}
-	cfg.Level, refused = level, errors.Join(refused, unsupported)
 	for i, v := range rc.GetVirtualHosts() {
-		c.refused = refused
 		host, err := c.virtualHost(v, index("virtual_hosts", i), cfg)
 		if err != nil {
 			return nil, fmt.Errorf("virtual host %q: %w", v.GetName(), err)
@@ -138,6 +146,7 @@ func (c *compiler) compile(rc *routev3.RouteConfiguration) (*Config, error) {
 }
 
 func (c *compiler) virtualHost(v *routev3.VirtualHost, path string, cfg *Config) (*VirtualHost, error) {
+	defer func(around error) { c.refused = around }(c.refused)
 	host := &VirtualHost{Name: v.GetName(), Domains: v.GetDomains(), Metadata: v.GetMetadata(), Config: cfg,
 		AttemptCount: v.GetIncludeRequestAttemptCount(), AttemptCountInResponse: v.GetIncludeAttemptCountInResponse(), TimeoutRetry: v.GetIncludeIsTimeoutRetryHeader()}
 	if len(host.Domains) == 0 {
@@ -148,19 +157,15 @@ func (c *compiler) virtualHost(v *routev3.VirtualHost, path string, cfg *Config)
 			return nil, err
 		}
 	}
-	audited := c.audit(v.ProtoReflect(), path)
-	level, unsupported, err := c.level(path, v.GetRequestHeadersToAdd(), v.GetRequestHeadersToRemove(),
+	c.audit(v.ProtoReflect(), path)
+	err := c.level(&host.Level, path, v.GetRequestHeadersToAdd(), v.GetRequestHeadersToRemove(),
 		v.GetResponseHeadersToAdd(), v.GetResponseHeadersToRemove(), v.GetTypedPerFilterConfig())
 	if err != nil {
 		return nil, err
 	}
-	host.Level, c.refused = level, errors.Join(c.refused, audited, unsupported)
-	if host.RateLimits, err = c.rateLimits(path, v.GetRateLimits()); err != nil {
-		unsupported, err := c.spare(path, err)
-		if err != nil {
-			return nil, err
-		}
-		c.refused = errors.Join(c.refused, unsupported)
+	host.RateLimits, err = c.rateLimits(path, v.GetRateLimits())
+	if err = c.spare(path, err); err != nil {
+		return nil, err
 	}
 	if v.GetMatcher() != nil {
 		// Its routes are in a form that is not read here: all requests of the virtual host are refused.
@@ -192,6 +197,7 @@ func (v *VirtualHost) requireTLS(want routev3.VirtualHost_TlsRequirementType) {
 }
 
 func (c *compiler) route(r *routev3.Route, path string, v *routev3.VirtualHost, host *VirtualHost) (*Route, error) {
+	defer func(around error) { c.refused = around }(c.refused)
 	if err := r.Validate(); err != nil {
 		return nil, err
 	}
@@ -199,23 +205,19 @@ func (c *compiler) route(r *routev3.Route, path string, v *routev3.VirtualHost, 
 		Name: r.GetName(), Metadata: r.GetMetadata(), Host: host,
 		Operation:          r.GetDecorator().GetOperation(),
 		PropagateOperation: r.GetDecorator() != nil && setting.Or(r.GetDecorator().GetPropagate(), true),
-		Refused:            errors.Join(c.refused, c.audit(r.ProtoReflect(), path)),
 	}
-	refused, err := c.match(&out.Match, r.GetMatch(), path+".match")
-	if err != nil {
+	c.audit(r.ProtoReflect(), path)
+	if err := c.match(&out.Match, r.GetMatch(), path+".match"); err != nil {
 		return nil, at("match", err)
 	}
-	out.Refused = errors.Join(out.Refused, refused)
-	level, unsupported, err := c.level(path, r.GetRequestHeadersToAdd(), r.GetRequestHeadersToRemove(),
+	err := c.level(&out.Level, path, r.GetRequestHeadersToAdd(), r.GetRequestHeadersToRemove(),
 		r.GetResponseHeadersToAdd(), r.GetResponseHeadersToRemove(), r.GetTypedPerFilterConfig())
 	if err != nil {
 		return nil, err
 	}
-	out.Level, out.Refused = level, errors.Join(out.Refused, unsupported)
 	switch action := r.GetAction().(type) {
 	case *routev3.Route_Route:
-		out.Forward, refused, err = c.forward(action.Route, path+".route", &out.Match, v)
-		out.Refused = errors.Join(out.Refused, refused)
+		out.Forward, err = c.forward(action.Route, path+".route", &out.Match, v)
 		err = at("route", err)
 	case *routev3.Route_Redirect:
 		out.Redirect, err = c.redirect(action.Redirect, path+".redirect", &out.Match)
@@ -223,15 +225,11 @@ func (c *compiler) route(r *routev3.Route, path string, v *routev3.VirtualHost, 
 	case *routev3.Route_DirectResponse:
 		out.Direct, err = direct(action.DirectResponse)
 		err = at("direct_response", err)
-	default: // refused by the audit
+	default: // as a rule the audit has refused it
+		c.refused = cmp.Or(c.refused, errors.New(path+": has no action that is known here"))
 	}
-	if err != nil {
-		return nil, err
-	}
-	if out.Forward == nil && out.Redirect == nil && out.Direct == nil && out.Refused == nil {
-		out.Refused = errors.New(path + ": has no action that is known here")
-	}
-	return out, nil
+	out.Refused = c.refused
+	return out, err
 }
 
 // fraction reads a RuntimeFractionalPercent. There is no runtime: its key is reported and the default holds.
@@ -244,9 +242,8 @@ func (c *compiler) fraction(f *corev3.RuntimeFractionalPercent, path string) *Fr
 }
 
 // audit notes the fields that are set and not honoured, by path, in the message and in those of this API that it holds, down to virtual
-// hosts and routes, which have an audit of their own. The error names those that may not be passed over.
-func (c *compiler) audit(m protoreflect.Message, path string) error {
-	var refused []error
+// hosts and routes, which have an audit of their own. It refuses for those that may not be passed over.
+func (c *compiler) audit(m protoreflect.Message, path string) {
 	all, table := m.Descriptor().Fields(), fields.Load()
 	for i := range all.Len() {
 		f := all.Get(i)
@@ -257,20 +254,19 @@ func (c *compiler) audit(m protoreflect.Message, path string) error {
 		switch {
 		case rule.Class == fields.Refused && rule.Elsewhere: // otherwise it refuses more than routes
 			c.note(here, "is not supported; requests for it are refused")
-			refused = append(refused, errors.New(here+" is not supported"))
+			c.refuse(errors.New(here + " is not supported"))
 		case rule.Class == fields.Reported:
 			c.note(here, "is not honoured")
 		case rule.Class != fields.Honoured || rule.Whole, f.Name() == "virtual_hosts", f.Name() == "routes", f.IsMap(), !ofRoutes(f.Message()):
 		case f.IsList():
 			list := m.Get(f).List()
 			for k := range list.Len() {
-				refused = append(refused, c.audit(list.Get(k).Message(), index(here, k)))
+				c.audit(list.Get(k).Message(), index(here, k))
 			}
 		default:
-			refused = append(refused, c.audit(m.Get(f).Message(), here))
+			c.audit(m.Get(f).Message(), here)
 		}
 	}
-	return errors.Join(refused...)
 }
 
 func ofRoutes(m protoreflect.MessageDescriptor) bool {

@@ -20,8 +20,8 @@ import (
 // defaultTimeout is Envoy's for a route without one. istiod always sends one, mostly 0s.
 const defaultTimeout = 15 * time.Second
 
-// forward compiles a RouteAction. refused: it stands, but what it asks for cannot be done.
-func (c *compiler) forward(a *routev3.RouteAction, path string, m *Match, v *routev3.VirtualHost) (f *Forward, refused, err error) {
+// forward compiles a RouteAction.
+func (c *compiler) forward(a *routev3.RouteAction, path string, m *Match, v *routev3.VirtualHost) (f *Forward, err error) {
 	f = &Forward{
 		NotFoundStatus: 503, Timeout: setting.Duration(a.GetTimeout(), defaultTimeout),
 		PrefixRewrite: a.GetPrefixRewrite(), match: m,
@@ -39,67 +39,63 @@ func (c *compiler) forward(a *routev3.RouteAction, path string, m *Match, v *rou
 	case *routev3.RouteAction_ClusterHeader:
 		f.ClusterHeader = lowerName(to.ClusterHeader)
 	case *routev3.RouteAction_WeightedClusters:
-		if refused, err = c.weighted(f, to.WeightedClusters, path+".weighted_clusters"); err != nil {
-			return nil, nil, at("weighted_clusters", err)
+		if err = c.weighted(f, to.WeightedClusters, path+".weighted_clusters"); err != nil {
+			return nil, at("weighted_clusters", err)
 		}
 	default: // refused by the audit
 	}
 	if err = c.rewrites(f, a, path); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	c.timeouts(f, a, path)
 	if err = f.upgrades(a.GetUpgradeConfigs()); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	policy, where := a.GetRetryPolicy(), path+".retry_policy"
 	if policy == nil {
 		policy, where = v.GetRetryPolicy(), "the virtual host's retry_policy"
 	}
 	if f.Retry, err = c.retry(policy, where); err != nil {
-		return nil, nil, at("retry_policy", err)
+		return nil, at("retry_policy", err)
 	}
 	if f.Mirrors, err = c.mirrors(a, path, v); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if f.HashPolicies, err = c.hashPolicies(path, a.GetHashPolicy()); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	f.IncludeHostLimits = a.GetIncludeVhRateLimits().GetValue()
-	if f.RateLimits, err = c.rateLimits(path, a.GetRateLimits()); err != nil {
-		unsupported, err := c.spare(path, err)
-		return f, errors.Join(refused, unsupported), err
-	}
-	return f, refused, nil
+	f.RateLimits, err = c.rateLimits(path, a.GetRateLimits())
+	return f, c.spare(path, err)
 }
 
-func (c *compiler) weighted(f *Forward, w *routev3.WeightedCluster, path string) (refused, err error) {
+func (c *compiler) weighted(f *Forward, w *routev3.WeightedCluster, path string) error {
 	var sum uint64
 	for i, wc := range w.GetClusters() {
 		here := index("clusters", i)
 		if wc.GetWeight() == nil {
-			return nil, fmt.Errorf("%s %q: weight is missing", here, wc.GetName())
+			return fmt.Errorf("%s %q: weight is missing", here, wc.GetName())
 		}
 		if (wc.GetName() == "") == (wc.GetClusterHeader() == "") {
-			return nil, fmt.Errorf("%s: exactly one of name and cluster_header must be set", here)
+			return fmt.Errorf("%s: exactly one of name and cluster_header must be set", here)
 		}
 		out := WeightedCluster{Name: wc.GetName(), Weight: wc.GetWeight().GetValue(), HostRewrite: wc.GetHostRewriteLiteral()}
 		sum += uint64(out.Weight)
-		level, unsupported, err := c.level(path+"."+here, wc.GetRequestHeadersToAdd(), wc.GetRequestHeadersToRemove(),
+		err := c.level(&out.Level, path+"."+here, wc.GetRequestHeadersToAdd(), wc.GetRequestHeadersToRemove(),
 			wc.GetResponseHeadersToAdd(), wc.GetResponseHeadersToRemove(), wc.GetTypedPerFilterConfig())
 		if err != nil {
-			return nil, at(here, err)
+			return at(here, err)
 		}
-		out.Level, refused = level, errors.Join(refused, unsupported)
 		f.Clusters = append(f.Clusters, out)
 	}
 	switch {
 	case sum == 0:
-		return nil, errors.New("the sum of the weights must be greater than 0")
+		return errors.New("the sum of the weights must be greater than 0")
 	case sum > 1<<32-1:
-		return nil, fmt.Errorf("the sum of the weights is %d; it must fit in 32 bits", sum)
+		return fmt.Errorf("the sum of the weights is %d; it must fit in 32 bits", sum)
 	}
 	f.TotalWeight = uint32(sum)
-	return refused, nil
+	return nil
 }
 
 func (c *compiler) rewrites(f *Forward, a *routev3.RouteAction, path string) (err error) {

@@ -13,34 +13,33 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 )
 
-// level compiles what the message at path has of a [Level]. refused is why the routes below it cannot serve.
-func (c *compiler) level(path string, add []*corev3.HeaderValueOption, remove []string, addBack []*corev3.HeaderValueOption, removeBack []string,
+// level compiles what the message at path has of a [Level].
+func (c *compiler) level(l *Level, path string, add []*corev3.HeaderValueOption, remove []string, addBack []*corev3.HeaderValueOption, removeBack []string,
 	configs map[string]*anypb.Any,
-) (l Level, refused, err error) {
+) (err error) {
 	if l.RequestHeaders, err = c.headerOps(path, "request_headers", add, remove); err != nil {
-		return l, nil, err
+		return err
 	}
 	if l.ResponseHeaders, err = c.headerOps(path, "response_headers", addBack, removeBack); err != nil {
-		return l, nil, err
+		return err
 	}
-	l.FilterConfigs, refused = c.filterConfigs(path, configs)
-	return l, refused, nil
+	l.FilterConfigs = c.filterConfigs(path, configs)
+	return nil
 }
 
 // filterConfigs compiles the typed_per_filter_config of the message at path. An error is a reason to refuse the routes below it, not the configuration:
 // Envoy takes what it has the filter for.
-func (c *compiler) filterConfigs(path string, configs map[string]*anypb.Any) (map[string]any, error) {
+func (c *compiler) filterConfigs(path string, configs map[string]*anypb.Any) map[string]any {
 	if c.opt.PerRoute == nil {
-		return nil, nil
+		return nil
 	}
 	field := join(path, "typed_per_filter_config")
 	var out map[string]any
-	var refused []error
 	for _, name := range slices.Sorted(maps.Keys(configs)) {
 		compiled, err := c.opt.PerRoute(path, name, configs[name])
 		if err != nil {
 			c.note(fmt.Sprintf("%s[%q]", field, name), err.Error())
-			refused = append(refused, fmt.Errorf("%s[%q]: %w", field, name, err))
+			c.refuse(fmt.Errorf("%s[%q]: %w", field, name, err))
 			continue
 		}
 		if compiled == nil {
@@ -51,7 +50,7 @@ func (c *compiler) filterConfigs(path string, configs map[string]*anypb.Any) (ma
 		}
 		out[name] = compiled
 	}
-	return out, errors.Join(refused...)
+	return out
 }
 
 // headerOps compiles a pair of …_to_add and …_to_remove of the message at path; field is what precedes these.

@@ -18,7 +18,7 @@ func lowerName(name string) string { return strings.ToLower(name) }
 
 // match compiles a RouteMatch. A condition that is not supported is left out, so that the route, which is refused for it, stands
 // before all requests that it could be meant for.
-func (c *compiler) match(out *Match, m *routev3.RouteMatch, path string) (refused, err error) {
+func (c *compiler) match(out *Match, m *routev3.RouteMatch, path string) error {
 	*out = Match{
 		IgnoreCase: !setting.Or(m.GetCaseSensitive(), true),
 		GRPC:       m.GetGrpc() != nil,
@@ -37,7 +37,7 @@ func (c *compiler) match(out *Match, m *routev3.RouteMatch, path string) (refuse
 	case *routev3.RouteMatch_SafeRegex:
 		re, err := expression(p.SafeRegex.GetRegex())
 		if err != nil {
-			return nil, at("safe_regex", err)
+			return at("safe_regex", err)
 		}
 		out.Kind, out.Path, out.regex = PathRegex, p.SafeRegex.GetRegex(), re
 	default: // refused by the audit: whatever the path is
@@ -46,44 +46,24 @@ func (c *compiler) match(out *Match, m *routev3.RouteMatch, path string) (refuse
 	if m.GetRuntimeFraction() != nil {
 		out.Fraction = c.fraction(m.GetRuntimeFraction(), path+".runtime_fraction")
 	}
-	// each runs compile for every element; one that is not supported is left out.
-	each := func(field string, n int, compile func(i int) error) {
-		for i := range n {
-			r, fatal := c.spare(path+"."+index(field, i), compile(i))
-			refused = errors.Join(refused, r)
-			err = errors.Join(err, at(index(field, i), fatal))
+	var errs [4]error
+	out.Headers, errs[0] = conditions(c, path, "headers", m.GetHeaders(), headerMatch)
+	out.Query, errs[1] = conditions(c, path, "query_parameters", m.GetQueryParameters(), queryMatch)
+	out.Cookies, errs[2] = conditions(c, path, "cookies", m.GetCookies(), cookieMatch)
+	out.Metadata, errs[3] = conditions(c, path, "dynamic_metadata", m.GetDynamicMetadata(), CompileMetadataMatch)
+	return errors.Join(errs[:]...)
+}
+
+// conditions compiles the list that a field of a RouteMatch is. One that is not supported is left out.
+func conditions[M, C any](c *compiler, path, field string, list []M, compile func(M) (C, error)) (out []C, fatal error) {
+	for i, m := range list {
+		if one, err := compile(m); err == nil {
+			out = append(out, one)
+		} else {
+			fatal = errors.Join(fatal, at(index(field, i), c.spare(path+"."+index(field, i), err)))
 		}
 	}
-	each("headers", len(m.GetHeaders()), func(i int) error {
-		h, err := headerMatch(m.GetHeaders()[i])
-		if err == nil {
-			out.Headers = append(out.Headers, h)
-		}
-		return err
-	})
-	each("query_parameters", len(m.GetQueryParameters()), func(i int) error {
-		q, err := queryMatch(m.GetQueryParameters()[i])
-		if err == nil {
-			out.Query = append(out.Query, q)
-		}
-		return err
-	})
-	each("cookies", len(m.GetCookies()), func(i int) error {
-		k := m.GetCookies()[i]
-		t, err := stringMatch(k.GetStringMatch())
-		if err == nil {
-			out.Cookies = append(out.Cookies, CookieMatch{Name: k.GetName(), Invert: k.GetInvertMatch(), value: t})
-		}
-		return at("string_match", err)
-	})
-	each("dynamic_metadata", len(m.GetDynamicMetadata()), func(i int) error {
-		d, err := CompileMetadataMatch(m.GetDynamicMetadata()[i])
-		if err == nil {
-			out.Metadata = append(out.Metadata, *d)
-		}
-		return err
-	})
-	return refused, err
+	return out, fatal
 }
 
 func optional(b *wrapperspb.BoolValue) *bool {
@@ -156,6 +136,11 @@ func queryMatch(m *routev3.QueryParameterMatcher) (q QueryMatch, err error) {
 		*q.value, err = stringMatch(s)
 	}
 	return q, at("string_match", err)
+}
+
+func cookieMatch(m *routev3.CookieMatcher) (CookieMatch, error) {
+	t, err := stringMatch(m.GetStringMatch())
+	return CookieMatch{Name: m.GetName(), Invert: m.GetInvertMatch(), value: t}, at("string_match", err)
 }
 
 // CompileMetadataMatch compiles a MetadataMatcher, of a route or of a filter's configuration.

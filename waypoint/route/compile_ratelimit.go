@@ -24,8 +24,7 @@ import (
 
 // CompileRateLimits compiles rate_limits that stand in a filter's configuration. Notes name what is left out.
 func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit, notes []string, err error) {
-	c := &compiler{opt: o, noted: map[string]bool{}}
-	c.opt.Format.OmitEmpty = true
+	c := newCompiler(o)
 	for i, l := range list {
 		if l.GetStage() != nil || l.GetDisableKey() != "" { // as in Envoy
 			return nil, nil, at(index("rate_limits", i), errors.New("stage and disable_key are for the rate_limits of routes"))
@@ -45,8 +44,7 @@ func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit
 
 // CompileHeaders compiles headers that a filter adds. Notes name what is left out.
 func CompileHeaders(field string, add []*corev3.HeaderValueOption, o Options) (ops HeaderOps, notes []string, err error) {
-	c := &compiler{opt: o, noted: map[string]bool{}}
-	c.opt.Format.OmitEmpty = true
+	c := newCompiler(o)
 	ops, err = c.headerOps("", field, add, nil)
 	return ops, c.notes, err
 }

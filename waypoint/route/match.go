@@ -39,7 +39,7 @@ type Match struct {
 	Headers    []HeaderMatch
 	Query      []QueryMatch
 	Cookies    []CookieMatch
-	Metadata   []MetadataMatch
+	Metadata   []*MetadataMatch
 	// GRPC: only gRPC requests.
 	GRPC bool
 	// Fraction is runtime_fraction's default value: this part of the requests. nil: all.

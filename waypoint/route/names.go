@@ -52,9 +52,9 @@ func CompileMatch(m *routev3.RouteMatch) (out *Match, notes []string, err error)
 		return nil, nil, errors.New("path_match_policy: is not supported")
 	}
 	only := &routev3.RouteMatch{PathSpecifier: m.GetPathSpecifier(), CaseSensitive: m.GetCaseSensitive(), Headers: m.GetHeaders(), QueryParameters: m.GetQueryParameters()}
-	out = &Match{}
-	refused, err := (&compiler{noted: map[string]bool{}}).match(out, only, "")
-	return out, notes, errors.Join(refused, err)
+	out, c := &Match{}, newCompiler(Options{})
+	err = c.match(out, only, "")
+	return out, notes, errors.Join(c.refused, err)
 }
 
 // Matches tells whether the request is one that the rule is for.
