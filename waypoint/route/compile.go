@@ -127,7 +127,7 @@ func (c *compiler) compile(rc *routev3.RouteConfiguration) (*Config, error) {
 		IgnorePathParameters:            rc.GetIgnorePathParametersInPathMatching(),
 		hosts:                           hostTable{ignorePort: rc.GetIgnorePortInHostMatching()},
 	}
-	cfg.hosts.header = lowerName(rc.GetVhostHeader())
+	cfg.hosts.header = strings.ToLower(rc.GetVhostHeader())
 	c.audit(rc.ProtoReflect(), "")
 	err := c.level(&cfg.Level, "", rc.GetRequestHeadersToAdd(), rc.GetRequestHeadersToRemove(),
 		rc.GetResponseHeadersToAdd(), rc.GetResponseHeadersToRemove(), rc.GetTypedPerFilterConfig())

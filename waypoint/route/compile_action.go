@@ -37,7 +37,7 @@ func (c *compiler) forward(a *routev3.RouteAction, path string, m *Match, v *rou
 	case *routev3.RouteAction_Cluster:
 		f.Clusters, f.TotalWeight = []WeightedCluster{{Name: to.Cluster, Weight: 1}}, 1
 	case *routev3.RouteAction_ClusterHeader:
-		f.ClusterHeader = lowerName(to.ClusterHeader)
+		f.ClusterHeader = strings.ToLower(to.ClusterHeader)
 	case *routev3.RouteAction_WeightedClusters:
 		if err = c.weighted(f, to.WeightedClusters, path+".weighted_clusters"); err != nil {
 			return nil, at("weighted_clusters", err)
@@ -122,7 +122,7 @@ func (c *compiler) rewrites(f *Forward, a *routev3.RouteAction, path string) (er
 	case *routev3.RouteAction_AutoHostRewrite:
 		f.AutoHost = h.AutoHostRewrite.GetValue()
 	case *routev3.RouteAction_HostRewriteHeader:
-		f.HostHeader = lowerName(h.HostRewriteHeader)
+		f.HostHeader = strings.ToLower(h.HostRewriteHeader)
 	case *routev3.RouteAction_HostRewritePathRegex:
 		f.HostPathRegex, err = c.regexRewrite(path+".host_rewrite_path_regex", h.HostRewritePathRegex)
 		return at("host_rewrite_path_regex", err)

@@ -72,7 +72,7 @@ func (c *compiler) headerOps(path, field string, add []*corev3.HeaderValueOption
 		ops.Add = append(ops.Add, a)
 	}
 	for i, name := range remove {
-		name = lowerName(name)
+		name = strings.ToLower(name)
 		if err := modifiable(name); err != nil {
 			return ops, at(fmt.Sprintf("%s %q", index(field+"_to_remove", i), name), err)
 		}
@@ -97,27 +97,19 @@ func modifiable(name string) error {
 }
 
 func (c *compiler) headerAdd(o *corev3.HeaderValueOption, path string) (HeaderAdd, error) {
-	a := HeaderAdd{Name: lowerName(o.GetHeader().GetKey()), KeepEmpty: o.GetKeepEmptyValue()}
+	a := HeaderAdd{Name: strings.ToLower(o.GetHeader().GetKey()), Action: o.GetAppendAction(), KeepEmpty: o.GetKeepEmptyValue()}
 	if err := modifiable(a.Name); err != nil {
 		return a, err
 	}
-	switch o.GetAppendAction() {
-	case corev3.HeaderValueOption_APPEND_IF_EXISTS_OR_ADD:
-	case corev3.HeaderValueOption_ADD_IF_ABSENT:
-		a.Action = AddIfAbsent
-	case corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD:
-		a.Action = OverwriteOrAdd
-	case corev3.HeaderValueOption_OVERWRITE_IF_EXISTS:
-		a.Action = OverwriteIfExists
-	default:
-		return a, fmt.Errorf("append_action %d is not known", o.GetAppendAction())
+	if a.Action < 0 || a.Action > corev3.HeaderValueOption_OVERWRITE_IF_EXISTS {
+		return a, fmt.Errorf("append_action %d is not known", a.Action)
 	}
 	if old := o.GetAppend(); old != nil { // the deprecated form
-		if a.Action != AppendOrAdd {
+		if a.Action != corev3.HeaderValueOption_APPEND_IF_EXISTS_OR_ADD {
 			return a, errors.New("append and append_action may not both be set")
 		}
 		if !old.GetValue() {
-			a.Action = OverwriteOrAdd
+			a.Action = corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD
 		}
 	}
 	value := o.GetHeader().GetValue()

@@ -14,8 +14,6 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-func lowerName(name string) string { return strings.ToLower(name) }
-
 // match compiles a RouteMatch. A condition that is not supported is left out, so that the route, which is refused for it, stands
 // before all requests that it could be meant for.
 func (c *compiler) match(out *Match, m *routev3.RouteMatch, path string) error {
@@ -74,7 +72,7 @@ func optional(b *wrapperspb.BoolValue) *bool {
 }
 
 func headerMatch(m *routev3.HeaderMatcher) (h HeaderMatch, err error) {
-	h = headerNamed(lowerName(m.GetName()))
+	h = headerNamed(strings.ToLower(m.GetName()))
 	h.Invert, h.TreatMissingAsEmpty = m.GetInvertMatch(), m.GetTreatMissingHeaderAsEmpty()
 	switch s := m.GetHeaderMatchSpecifier().(type) {
 	case nil: // a name alone asks for presence

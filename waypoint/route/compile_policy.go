@@ -116,7 +116,7 @@ func (c *compiler) hashPolicies(path string, list []*routev3.RouteAction_HashPol
 		h := HashPolicy{Terminal: p.GetTerminal()}
 		switch s := p.GetPolicySpecifier().(type) {
 		case *routev3.RouteAction_HashPolicy_Header_:
-			h.Header = lowerName(s.Header.GetHeaderName())
+			h.Header = strings.ToLower(s.Header.GetHeaderName())
 			var err error
 			if h.HeaderRewrite, err = c.regexRewrite(index(path+".hash_policy", i)+".header.regex_rewrite", s.Header.GetRegexRewrite()); err != nil {
 				return nil, at(index("hash_policy", i)+".header.regex_rewrite", err)

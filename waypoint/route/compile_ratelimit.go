@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
@@ -103,7 +104,7 @@ func (c *compiler) limitAction(path string, a *routev3.RateLimit_Action) (limitA
 	case *routev3.RateLimit_Action_DestinationCluster_:
 		return destinationCluster, nil
 	case *routev3.RateLimit_Action_RequestHeaders_:
-		name, key, skip := lowerName(a.RequestHeaders.GetHeaderName()), a.RequestHeaders.GetDescriptorKey(), a.RequestHeaders.GetSkipIfAbsent()
+		name, key, skip := strings.ToLower(a.RequestHeaders.GetHeaderName()), a.RequestHeaders.GetDescriptorKey(), a.RequestHeaders.GetSkipIfAbsent()
 		return func(x *filter.Exchange) (DescriptorEntry, bool) {
 			v, ok := x.Request.Get(name)
 			return described(key, v, ok, skip)

@@ -253,19 +253,8 @@ type HeaderOps struct {
 // HeaderAdd is one HeaderValueOption.
 type HeaderAdd struct {
 	Name   string // lower-case; never a pseudo-header, nor host
-	Action AppendAction
+	Action corev3.HeaderValueOption_HeaderAppendAction
 	// Value may hold %operators%; a constant has none and costs nothing.
 	Value     *format.Format
 	KeepEmpty bool
 }
-
-// AppendAction is HeaderValueOption.append_action.
-type AppendAction uint8
-
-// The actions.
-const (
-	AppendOrAdd AppendAction = iota
-	AddIfAbsent
-	OverwriteOrAdd
-	OverwriteIfExists
-)

@@ -78,11 +78,8 @@ func compileAll(m *mutationv3.Mutations, o format.Options) (*mutations, error) {
 
 // mutation is one step. Without a value it removes.
 type mutation struct {
-	name      string
-	names     *route.Names // in the place of name
-	value     *format.Format
-	action    corev3.HeaderValueOption_HeaderAppendAction
-	keepEmpty bool
+	route.HeaderAdd
+	names *route.Names // in the place of Name
 }
 
 func compile(field string, list []*rulesv3.HeaderMutation, o format.Options) ([]mutation, error) {
@@ -103,30 +100,30 @@ func compileOne(c *rulesv3.HeaderMutation, o format.Options) (mutation, error) {
 	}
 	switch a := c.GetAction().(type) {
 	case *rulesv3.HeaderMutation_Remove:
-		m := mutation{name: strings.ToLower(a.Remove)}
-		return m, wrap("remove", m.name, mutable(m.name))
+		name := strings.ToLower(a.Remove)
+		return mutation{HeaderAdd: route.HeaderAdd{Name: name}}, wrap("remove", name, mutable(name))
 	case *rulesv3.HeaderMutation_Append:
-		m := mutation{
-			name:      strings.ToLower(a.Append.GetHeader().GetKey()),
-			action:    a.Append.GetAppendAction(),
-			keepEmpty: a.Append.GetKeepEmptyValue(),
-		}
-		if err := mutable(m.name); err != nil {
-			return m, wrap("append.header", m.name, err)
+		m := mutation{HeaderAdd: route.HeaderAdd{
+			Name:      strings.ToLower(a.Append.GetHeader().GetKey()),
+			Action:    a.Append.GetAppendAction(),
+			KeepEmpty: a.Append.GetKeepEmptyValue(),
+		}}
+		if err := mutable(m.Name); err != nil {
+			return m, wrap("append.header", m.Name, err)
 		}
 		if a.Append.GetAppend() != nil { //nolint:staticcheck // deprecated, and not to be passed over
 			return m, errors.New("append.append: not supported; use append_action")
 		}
-		if m.action < 0 || m.action > corev3.HeaderValueOption_OVERWRITE_IF_EXISTS {
-			return m, fmt.Errorf("append.append_action: unknown value %d", m.action)
+		if m.Action < 0 || m.Action > corev3.HeaderValueOption_OVERWRITE_IF_EXISTS {
+			return m, fmt.Errorf("append.append_action: unknown value %d", m.Action)
 		}
 		text := a.Append.GetHeader().GetValue()
 		if raw := a.Append.GetHeader().GetRawValue(); len(raw) > 0 {
 			text = string(raw)
 		}
 		var err error
-		m.value, err = format.Compile(text, o)
-		return m, wrap("append.header", m.name, err)
+		m.Value, err = format.Compile(text, o)
+		return m, wrap("append.header", m.Name, err)
 	}
 	names, err := route.CompileNames(&matcherv3.ListStringMatcher{Patterns: []*matcherv3.StringMatcher{c.GetRemoveOnMatch().GetKeyMatcher()}})
 	return mutation{names: &names}, wrap("remove_on_match", "key_matcher", err)
@@ -160,25 +157,18 @@ func apply(steps []mutation, h *header.Fields, r *telemetry.Record) {
 			h.DelFunc(func(f *header.Field) bool { return m.names.Match(f.Name) && !consult.Framing(f.Name) })
 			continue
 		}
-		if m.value == nil {
-			h.DelName(m.name)
+		if m.Value == nil {
+			h.DelName(m.Name)
 			continue
 		}
-		overwrite := m.action == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD || m.action == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS
-		v, _ := m.value.Value(r)
-		if v == "" && !m.keepEmpty || strings.ContainsAny(v, "\r\n\x00") {
-			if overwrite {
-				h.DelName(m.name)
-			}
-			continue
-		}
-		_, there := h.Get(m.name)
-		switch {
-		case m.action == corev3.HeaderValueOption_ADD_IF_ABSENT && there, m.action == corev3.HeaderValueOption_OVERWRITE_IF_EXISTS && !there:
-		case overwrite:
-			h.SetName(m.name, v)
+		switch v, ok := m.Text(r); {
+		case !ok && m.Overwrites():
+			h.DelName(m.Name)
+		case !ok || !m.Wanted(h):
+		case m.Overwrites():
+			h.SetName(m.Name, v)
 		default:
-			h.Append(m.name, v)
+			h.Append(m.Name, v)
 		}
 	}
 }
