@@ -11,7 +11,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/x/words"
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
-	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 )
 
 // Denials gives the reasons of decisions, and has lines written into the proxy's log about what is denied:
@@ -67,11 +66,18 @@ const longestText = 256
 
 func text(s string) string { return strings.Clone(s[:min(len(s), longestText)]) }
 
+// messages are those of the log: for a connection and for a request, enforced and as a dry run.
+var messages = [2][2]string{
+	{"connection denied", "connection would be denied by a dry run"},
+	{"request denied", "request would be denied by a dry run"},
+}
+
 // tell writes down a denial. set gives the reason if it is not known yet.
-func (d *Denials) tell(q *query, v *Verdict, reason string, set *authz.PolicySet, message string, now time.Time) {
+func (d *Denials) tell(q *query, v *Verdict, reason string, set *authz.PolicySet) {
 	if d.events == nil {
 		return
 	}
+	message := messages[index(q.x != nil)][index(v.dryRun)]
 	source, ok := q.FilterState(authz.PeerPrincipal)
 	kind := eventlog.Kind{What: v.Policy, Where: source, Route: message}
 	if v.name == nil { // a service was asked: there is one policy, and many reasons
@@ -88,7 +94,7 @@ func (d *Denials) tell(q *query, v *Verdict, reason string, set *authz.PolicySet
 		return
 	}
 	if reason == "" && set != nil {
-		reason = d.why(set, q, now)
+		reason = d.why(set, q, q.now())
 	}
 	l := &line{message: message, policy: v.Policy, rule: v.Rule, reason: cmp.Or(reason, v.Reason()), destination: q.request.Destination}
 	if ok {
@@ -149,9 +155,9 @@ func (l *limiter) take(now time.Time, perSecond float64, n int) int {
 func (l *limiter) giveBack(n int) { l.left += float64(n) }
 
 // now is when a request began, which saves reading the clock.
-func now(x *filter.Exchange) time.Time {
-	if x.Record.Start.IsZero() {
+func (q *query) now() time.Time {
+	if q.x == nil || q.x.Record.Start.IsZero() {
 		return time.Now()
 	}
-	return x.Record.Start
+	return q.x.Record.Start
 }

@@ -84,14 +84,7 @@ func newHTTP(base, name string, c *httpv3.RBAC, o Options) (filter.HTTP, error) 
 	if err != nil {
 		return nil, err
 	}
-	base += "rbac."
-	return &httpFilter{
-		name:     name,
-		policies: newPolicies(compiled, o.Decisions),
-		enforced: newCounters(o.Stats, base, compiled.RulesStatPrefix, ""),
-		shadow:   newCounters(o.Stats, base, compiled.ShadowRulesStatPrefix, "shadow_"),
-		out:      o.Audit, denials: o.Denials,
-	}, nil
+	return &httpFilter{newJudge(base, name, compiled, o)}, nil
 }
 
 func newRoute(c *httpv3.RBACPerRoute, o Options) (any, error) {
@@ -156,8 +149,8 @@ func index(b bool) int {
 	return 0
 }
 
-// httpFilter is the filter's place in a chain.
-type httpFilter struct {
+// judge is what the filters for requests and for connections have in common: they count decisions, and tell of them.
+type judge struct {
 	name string
 	policies
 	enforced, shadow *counters
@@ -165,10 +158,50 @@ type httpFilter struct {
 	denials          *Denials
 }
 
+// newJudge makes one whose counters' names begin with base.
+func newJudge(base, name string, f *rules.Filter, o Options) judge {
+	base += "rbac."
+	return judge{
+		name: name, policies: newPolicies(f, o.Decisions), out: o.Audit, denials: o.Denials,
+		enforced: newCounters(o.Stats, base, f.RulesStatPrefix, ""),
+		shadow:   newCounters(o.Stats, base, f.ShadowRulesStatPrefix, "shadow_"),
+	}
+}
+
+func (j *judge) Name() string { return j.name }
+
+// dryRun asks the shadow rules of p, and writes what they say into the metadata m.
+func (j *judge) dryRun(q *query, p *policies, m *filter.Metadata, namespace string, keys rules.Keys) {
+	d, v := p.shadowVerdicts.decide(q)
+	j.shadow.count(&d, p.PerRuleStats)
+	report(m, namespace, keys, &d, v)
+	if !d.Allowed && p.ShadowRulesStatPrefix != markPrefix {
+		j.denials.tell(q, v, "", p.Shadow)
+	}
+	if p.ShadowAudit.Wants(d) && p.ShadowAudit.Stdout {
+		writeAudit(j.out, j.name, q, &d, true)
+	}
+}
+
+// note counts what the rules of p have decided, and writes it into the record, with the reason if that is wanted.
+func (j *judge) note(q *query, p *policies, d *authz.Decision, v *Verdict, record *telemetry.Authz, wanted telemetry.Details) {
+	j.enforced.count(d, p.PerRuleStats)
+	if v.settles(record, d.Action) {
+		*record = telemetry.Authz{Verdict: &v.Verdict}
+		if !d.Allowed || d.Policy != "" && wanted&telemetry.WantReasons != 0 {
+			record.Detail = j.denials.why(p.Enforced, q, q.now())
+		}
+	}
+	if p.EnforcedAudit.Wants(*d) && p.EnforcedAudit.Stdout {
+		writeAudit(j.out, j.name, q, d, false)
+	}
+}
+
+// httpFilter is the filter's place in a chain.
+type httpFilter struct{ judge }
+
 // route is what a route has in the filter's place.
 type route struct{ policies }
-
-func (f *httpFilter) Name() string { return f.name }
 
 // logHints are the values of access_log_hint: no, yes.
 var logHints = [2]*structpb.Value{structpb.NewBoolValue(false), structpb.NewBoolValue(true)}
@@ -188,9 +221,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 }
 
 func (f *httpFilter) decide(x *filter.Exchange) filter.Action {
-	p, keys, shadowKeys := f.policies, f.EnforcedKeys, f.ShadowKeys
+	p, keys, shadowKeys := &f.policies, f.EnforcedKeys, f.ShadowKeys
 	if r, ok := x.PerRoute(f.name).(*route); ok {
-		p = r.policies
+		p = &r.policies
 		if p.RulesStatPrefix != "" {
 			keys = p.EnforcedKeys
 		}
@@ -204,38 +237,21 @@ func (f *httpFilter) decide(x *filter.Exchange) filter.Action {
 	q := ofRequest(x)
 	defer q.release()
 	if p.Shadow != nil {
-		d, v := p.shadowVerdicts.decide(q)
-		f.shadow.count(&d, p.PerRuleStats)
-		report(&x.Metadata, rules.HTTPNamespace, shadowKeys, &d, v)
-		if !d.Allowed && p.ShadowRulesStatPrefix != markPrefix {
-			f.denials.tell(q, v, "", p.Shadow, "request would be denied by a dry run", now(x))
-		}
-		if p.ShadowAudit.Wants(d) && p.ShadowAudit.Stdout {
-			writeAudit(f.out, f.name, q, &d, true)
-		}
+		f.dryRun(q, p, &x.Metadata, rules.HTTPNamespace, shadowKeys)
 	}
 	if p.Enforced == nil {
 		return filter.Continue
 	}
 	d, v := p.enforcedVerdicts.decide(q)
-	f.enforced.count(&d, p.PerRuleStats)
 	report(&x.Metadata, rules.HTTPNamespace, keys, &d, v)
-	if a := &x.Record.Authz; v.settles(a, d.Action) {
-		*a = telemetry.Authz{Verdict: &v.Verdict}
-		if !d.Allowed || d.Policy != "" && x.Record.Wanted&telemetry.WantReasons != 0 {
-			a.Detail = f.denials.why(p.Enforced, q, now(x))
-		}
-	}
-	if p.EnforcedAudit.Wants(d) && p.EnforcedAudit.Stdout {
-		writeAudit(f.out, f.name, q, &d, false)
-	}
+	f.note(q, p, &d, v, &x.Record.Authz, x.Record.Wanted)
 	if hint, ok := p.LogHint(d); ok {
 		x.Metadata.Set(rules.LogNamespace, rules.LogKey, logHints[index(hint)])
 	}
 	switch {
 	case !d.Allowed:
 		x.Record.Policy = d.Policy
-		f.denials.tell(q, v, x.Record.Authz.Detail, nil, "request denied", now(x))
+		f.denials.tell(q, v, x.Record.Authz.Detail, nil)
 		return x.Reply(filter.Reply{Status: http.StatusForbidden, Body: "RBAC: access denied", Details: d.Details})
 	case d.Policy != "" && d.Action != authz.Log:
 		x.Record.Policy = d.Policy

@@ -3,15 +3,12 @@ package rbac
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"slices"
 	"strings"
-	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	rules "github.com/gowaypoint/gowaypoint/authz/rbac"
-	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
@@ -33,30 +30,16 @@ func Network(o Options) filter.Compiler[filter.Network] {
 			if err != nil {
 				return nil, err
 			}
-			base := compiled.StatPrefix
-			if !strings.HasSuffix(base, ".") {
-				base += "."
-			}
-			base += "rbac."
-			return &networkFilter{
-				name: name, policies: newPolicies(compiled, o.Decisions), out: o.Audit, denials: o.Denials, serverName: readsServerName(c),
-				enforced: newCounters(o.Stats, base, "", ""),
-				shadow:   newCounters(o.Stats, base, compiled.ShadowRulesStatPrefix, "shadow_"),
-			}, nil
+			base := strings.TrimSuffix(compiled.StatPrefix, ".") + "."
+			return &networkFilter{newJudge(base, name, compiled, o), readsServerName(c)}, nil
 		},
 	}
 }
 
 type networkFilter struct {
-	name string
-	policies
-	enforced, shadow *counters
-	out              io.Writer
-	denials          *Denials
-	serverName       bool
+	judge
+	serverName bool
 }
-
-func (f *networkFilter) Name() string { return f.name }
 
 // ReadsServerName implements [filter.ServerNameReader].
 func (f *networkFilter) ReadsServerName() bool { return f.serverName }
@@ -81,33 +64,16 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	q := ofConn(c)
 	defer q.release()
 	if f.Shadow != nil {
-		d, v := f.shadowVerdicts.decide(q)
-		f.shadow.count(&d, false)
-		report(&c.Metadata, rules.NetworkNamespace, f.ShadowKeys, &d, v)
-		if !d.Allowed && f.ShadowRulesStatPrefix != markPrefix {
-			f.denials.tell(q, v, "", f.Shadow, "connection would be denied by a dry run", time.Now())
-		}
-		if f.ShadowAudit.Wants(d) && f.ShadowAudit.Stdout {
-			writeAudit(f.out, f.name, q, &d, true)
-		}
+		f.dryRun(q, &f.policies, &c.Metadata, rules.NetworkNamespace, f.ShadowKeys)
 	}
 	if f.Enforced == nil {
 		return nil
 	}
 	d, v := f.enforcedVerdicts.decide(q)
-	f.enforced.count(&d, false)
-	if v.settles(&c.Authz, d.Action) {
-		c.Authz = telemetry.Authz{Verdict: &v.Verdict}
-		if !d.Allowed || d.Policy != "" && c.Wanted&telemetry.WantReasons != 0 {
-			c.Authz.Detail = f.denials.why(f.Enforced, q, time.Now())
-		}
-	}
-	if f.EnforcedAudit.Wants(d) && f.EnforcedAudit.Stdout {
-		writeAudit(f.out, f.name, q, &d, false)
-	}
+	f.note(q, &f.policies, &d, v, &c.Authz, c.Wanted)
 	if d.Allowed {
 		return nil
 	}
-	f.denials.tell(q, v, cmp.Or(c.Authz.Detail, v.Reason())+takenAsTCP, nil, "connection denied", time.Now())
+	f.denials.tell(q, v, cmp.Or(c.Authz.Detail, v.Reason())+takenAsTCP, nil)
 	return &filter.Denial{Details: d.Details, Delay: f.DelayDeny}
 }

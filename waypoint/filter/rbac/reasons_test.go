@@ -98,7 +98,7 @@ func TestTimeOfADenial(t *testing.T) {
 		began := time.Unix(1, 0)
 		for start, want := range map[time.Time]time.Time{began: began, {}: time.Now()} {
 			x.Record.Start = start
-			if got := now(x); !got.Equal(want) {
+			if got := (&query{x: x}).now(); !got.Equal(want) {
 				t.Errorf("began at %v: %v, want %v", start, got, want)
 			}
 		}

@@ -2,7 +2,6 @@ package rbac
 
 import (
 	"runtime"
-	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
@@ -29,34 +28,26 @@ func NewVerdict(said telemetry.Verdict, dryRun bool, decisions *metrics.Decision
 // Tell writes down a verdict about a request: in its record, in the metric of decisions and, if it was denied, in the log. The record is
 // about what was done: a dry run is not in it.
 func (d *Denials) Tell(x *filter.Exchange, v *Verdict, reason string) {
-	v.count.Inc()
-	message := "request denied"
-	if v.dryRun {
-		message = "request would be denied by a dry run"
-	} else {
-		x.Record.Authz = telemetry.Authz{Verdict: &v.Verdict, Detail: reason}
+	if v.record(&x.Record.Authz, reason); !v.Allowed {
+		q := ofRequest(x)
+		defer q.release()
+		d.tell(q, v, reason, nil)
 	}
-	if v.Allowed {
-		return
-	}
-	q := ofRequest(x)
-	defer q.release()
-	d.tell(q, v, reason, nil, message, now(x))
 }
 
 // TellConn is Tell for a connection.
 func (d *Denials) TellConn(c *filter.Conn, v *Verdict, reason string) {
+	if v.record(&c.Authz, reason); !v.Allowed {
+		q := ofConn(c)
+		defer q.release()
+		d.tell(q, v, reason, nil)
+	}
+}
+
+// record counts a verdict, and writes it down unless it is of a dry run.
+func (v *Verdict) record(to *telemetry.Authz, reason string) {
 	v.count.Inc()
-	message := "connection denied"
-	if v.dryRun {
-		message = "connection would be denied by a dry run"
-	} else {
-		c.Authz = telemetry.Authz{Verdict: &v.Verdict, Detail: reason}
+	if !v.dryRun {
+		*to = telemetry.Authz{Verdict: &v.Verdict, Detail: reason}
 	}
-	if v.Allowed {
-		return
-	}
-	q := ofConn(c)
-	defer q.release()
-	d.tell(q, v, reason, nil, message, time.Now())
 }
