@@ -133,13 +133,7 @@ func Walk(s *structpb.Struct, path []string) *structpb.Value {
 
 func walk(v *structpb.Value, path []string) *structpb.Value {
 	for _, key := range path {
-		st := v.GetStructValue()
-		if st == nil {
-			return nil
-		}
-		if v = st.Fields[key]; v == nil {
-			return nil
-		}
+		v = v.GetStructValue().GetFields()[key]
 	}
 	return v
 }

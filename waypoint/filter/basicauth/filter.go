@@ -13,6 +13,7 @@
 package basicauth
 
 import (
+	"cmp"
 	"crypto/sha1" //nolint:gosec // the format of the list
 	"crypto/subtle"
 	"encoding/base64"
@@ -21,6 +22,7 @@ import (
 	"net/http"
 	"strings"
 
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	basicv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/basic_auth/v3"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
@@ -36,31 +38,14 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 			if c.GetAllowMissing() && !c.GetEmitDynamicMetadata() {
 				return nil, errors.New("allow_missing: it needs emit_dynamic_metadata")
 			}
-			list, err := consult.Inline(c.GetUsers())
-			if err != nil {
-				return nil, fmt.Errorf("users: %w", err)
-			}
-			f := &httpFilter{
-				name: name, forward: strings.ToLower(c.GetForwardUsernameHeader()), from: strings.ToLower(c.GetAuthenticationHeader()),
-				allowMissing: c.GetAllowMissing(), emit: c.GetEmitDynamicMetadata(),
+			list, err := newUsers(c.GetUsers(), c.GetRealm())
+			return &httpFilter{
+				name: name, forward: strings.ToLower(c.GetForwardUsernameHeader()), from: cmp.Or(strings.ToLower(c.GetAuthenticationHeader()), "authorization"),
+				allowMissing: c.GetAllowMissing(), emit: c.GetEmitDynamicMetadata(), list: list,
 				allowed: stats.Counter("http.basic_auth.allowed"), denied: stats.Counter("http.basic_auth.denied"),
-			}
-			if f.from == "" {
-				f.from = "authorization"
-			}
-			f.list = &users{realm: c.GetRealm()}
-			f.list.hashes, err = read(string(list))
-			return f, err
+			}, err
 		}),
-		NewRoute: filter.OfRoute(func(c *basicv3.BasicAuthPerRoute) (any, error) {
-			list, err := consult.Inline(c.GetUsers())
-			if err != nil {
-				return nil, fmt.Errorf("users: %w", err)
-			}
-			u := &users{realm: c.GetRealm()}
-			u.hashes, err = read(string(list))
-			return u, err
-		}),
+		NewRoute: filter.OfRoute(func(c *basicv3.BasicAuthPerRoute) (any, error) { return newUsers(c.GetUsers(), c.GetRealm()) }),
 	}
 }
 
@@ -70,11 +55,15 @@ type users struct {
 	realm  string            // "" is the address that was asked for
 }
 
-// read reads a list as htpasswd -s writes it.
-func read(list string) (map[string]string, error) {
+// newUsers reads a list as htpasswd -s writes it.
+func newUsers(source *corev3.DataSource, realm string) (*users, error) {
+	list, err := consult.Inline(source)
+	if err != nil {
+		return nil, fmt.Errorf("users: %w", err)
+	}
 	out := map[string]string{}
 	number := 0
-	for line := range strings.Lines(list) {
+	for line := range strings.Lines(string(list)) {
 		number++
 		line = strings.TrimRight(line, "\r\n")
 		if line == "" || line[0] == '#' {
@@ -92,7 +81,7 @@ func read(list string) (map[string]string, error) {
 		}
 		out[name] = sha
 	}
-	return out, nil
+	return &users{out, realm}, nil
 }
 
 type httpFilter struct {
@@ -109,10 +98,7 @@ func (f *httpFilter) Name() string { return f.name }
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	list := f.list
 	if own, ok := x.PerRoute(f.name).(*users); ok {
-		list = &users{own.hashes, own.realm}
-		if list.realm == "" {
-			list.realm = f.list.realm
-		}
+		list = &users{own.hashes, cmp.Or(own.realm, f.list.realm)}
 	}
 	credentials, there := x.Request.Joined(f.from) // of two lines the endpoint might believe the other one
 	encoded, basic := strings.CutPrefix(credentials, "Basic ")

@@ -86,7 +86,7 @@ func TestLists(t *testing.T) {
 		"ann": false, "ann:": false, ":x": false, "ann:secret": false, "ann:$apr1$x": false, "ann:{SHA}short": false,
 		strings.Repeat("ann:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=\n", 2): false,
 	} {
-		if _, err := read(text); (err == nil) != ok {
+		if _, err := newUsers(&corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: text}}, ""); (err == nil) != ok {
 			t.Errorf("%q: %v", text, err)
 		}
 	}

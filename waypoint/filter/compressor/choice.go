@@ -1,6 +1,7 @@
 package compressor
 
 import (
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -153,29 +154,16 @@ func (c *choice) choose(x *filter.Exchange, accept string) (string, reason) {
 			offers = append(offers, o)
 		}
 	}
-	takes := func(name string) bool {
-		for _, o := range offers {
-			if o.name == name && o.weight == 0 {
-				return false
-			}
-		}
-		return true
-	}
-	left := there[:0]
-	for _, name := range there {
-		if takes(name) {
-			left = append(left, name)
-		}
-	}
+	left := slices.DeleteFunc(there, func(name string) bool { return slices.Contains(offers, offer{name, 0}) }) // weight 0: not this one
 	if len(left) == 0 {
 		return "", notValid
 	}
 	best := offer{}
 	for _, o := range offers {
-		if o.weight < best.weight || o.weight == best.weight && (o.weight == 0 || !contains(preferred, o.name)) {
+		if o.weight < best.weight || o.weight == best.weight && (o.weight == 0 || !slices.Contains(preferred, o.name)) {
 			continue
 		}
-		if o.name == "identity" || o.name == "*" || contains(left, o.name) {
+		if o.name == "identity" || o.name == "*" || slices.Contains(left, o.name) {
 			best = o
 		}
 	}
@@ -188,13 +176,4 @@ func (c *choice) choose(x *filter.Exchange, accept string) (string, reason) {
 		return left[0], wildcard
 	}
 	return best.name, used
-}
-
-func contains(list []string, name string) bool {
-	for _, l := range list {
-		if l == name {
-			return true
-		}
-	}
-	return false
 }

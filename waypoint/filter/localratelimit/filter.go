@@ -49,10 +49,7 @@ type Options struct {
 }
 
 // HTTP returns the compiler. What it compiles shares the buckets of what it has compiled before.
-func HTTP(o Options) filter.Compiler[filter.HTTP] {
-	start := time.Now()
-	return compiler(o, func() time.Duration { return time.Since(start) }, rand.Uint64N)
-}
+func HTTP(o Options) filter.Compiler[filter.HTTP] { return compiler(o, now, rand.Uint64N) }
 
 // source is what all filters have in common.
 type source struct {

@@ -93,16 +93,11 @@ const boolFactory = "envoy.bool"
 // entry is a compiled FilterStateValue.
 type entry struct {
 	key       string
-	value     value
+	value     *format.Format
 	address   bool // the value must be "ip:port"
 	truth     bool // the value must be "true" or "false"
 	share     filter.Share
 	skipEmpty bool
-}
-
-// value computes a text; ok is false when there is none.
-type value interface {
-	AppendValue(dst []byte, r *telemetry.Record) (text []byte, ok bool)
 }
 
 func compile(field string, list []*commonv3.FilterStateValue, o format.Options) ([]entry, error) {

@@ -10,7 +10,7 @@ import (
 
 // compileFormat compiles the text forms of a format string. The list of formatters is not consulted: an operator that one of
 // them would add is either built in or refused.
-func compileFormat(s *corev3.SubstitutionFormatString, o format.Options) (value, error) {
+func compileFormat(s *corev3.SubstitutionFormatString, o format.Options) (*format.Format, error) {
 	o.OmitEmpty = s.GetOmitEmptyValues()
 	o.Report = nil // an operator that is empty here could be a principal
 	var text string
