@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 )
 
 // direct are the servers that filters name by their address (google_grpc), and not by a cluster. They are apart from the clusters of the configuration, so that no
@@ -61,7 +63,7 @@ func (t Target) cluster(name string) *program.Cluster {
 	if a, err := netip.ParseAddr(t.Host); err == nil {
 		c.Endpoints = resolved(&host, []netip.Addr{a})
 	} else {
-		c.Type, c.DNS = program.StrictDNS, &program.DNS{Names: []program.DNSName{host}, Family: program.DNSV4Preferred}
+		c.DNS = &program.DNS{Names: []program.DNSName{host}, Family: clusterv3.Cluster_V4_PREFERRED}
 	}
 	return c
 }

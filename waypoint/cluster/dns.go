@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 )
 
 // defaultRefresh is Envoy's dns_refresh_rate. It is also the pause after a failure, when the last answer stays in force.
@@ -136,14 +138,14 @@ func (c *Cluster) awaitNames() bool {
 }
 
 // lookup returns the addresses of a name that the family wants, and their TTL.
-func lookup(ctx context.Context, res Resolver, family program.DNSFamily, host string, timeout time.Duration) ([]netip.Addr, time.Duration, error) {
+func lookup(ctx context.Context, res Resolver, family clusterv3.Cluster_DnsLookupFamily, host string, timeout time.Duration) ([]netip.Addr, time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	network := "ip"
 	switch family {
-	case program.DNSV4Only:
+	case clusterv3.Cluster_V4_ONLY:
 		network = "ip4"
-	case program.DNSV6Only:
+	case clusterv3.Cluster_V6_ONLY:
 		network = "ip6"
 	}
 	addrs, ttl, err := res.Lookup(ctx, network, host)
@@ -156,9 +158,9 @@ func lookup(ctx context.Context, res Resolver, family program.DNSFamily, host st
 	slices.SortFunc(addrs, netip.Addr.Compare) // IPv4 comes first
 	if six := slices.IndexFunc(addrs, netip.Addr.Is6); six > 0 {
 		switch family { // the other family counts only if it is alone
-		case program.DNSV4Preferred:
+		case clusterv3.Cluster_V4_PREFERRED:
 			addrs = addrs[:six]
-		case program.DNSAuto: // Envoy's AUTO prefers IPv6
+		case clusterv3.Cluster_AUTO: // Envoy's AUTO prefers IPv6
 			addrs = addrs[six:]
 		}
 	}

@@ -14,6 +14,8 @@ import (
 	orcav3 "github.com/cncf/xds/go/xds/data/orca/v3"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 )
 
 // What endpoints may say of their load in text. A report that is wrong anywhere is wrong as a whole.
@@ -71,14 +73,14 @@ func (b *both) Lookup(_ context.Context, network, host string) ([]netip.Addr, ti
 func TestFamiliesOfAddresses(t *testing.T) {
 	const v4, v6 = "192.0.2.1", "2001:db8::1"
 	for _, c := range []struct {
-		family     program.DNSFamily
+		family     clusterv3.Cluster_DnsLookupFamily
 		host, want string
 		asked      string
 	}{
-		{program.DNSAuto, "both", v6, "ip"}, {program.DNSAuto, "old", v4, "ip"}, {program.DNSAuto, "new", v6, "ip"},
-		{program.DNSV4Preferred, "both", v4, "ip"}, {program.DNSV4Preferred, "old", v4, "ip"}, {program.DNSV4Preferred, "new", v6, "ip"},
-		{program.DNSV4Only, "both", v4, "ip4"}, {program.DNSV6Only, "both", v6, "ip6"},
-		{program.DNSAll, "both", v4 + " " + v6, "ip"},
+		{clusterv3.Cluster_AUTO, "both", v6, "ip"}, {clusterv3.Cluster_AUTO, "old", v4, "ip"}, {clusterv3.Cluster_AUTO, "new", v6, "ip"},
+		{clusterv3.Cluster_V4_PREFERRED, "both", v4, "ip"}, {clusterv3.Cluster_V4_PREFERRED, "old", v4, "ip"}, {clusterv3.Cluster_V4_PREFERRED, "new", v6, "ip"},
+		{clusterv3.Cluster_V4_ONLY, "both", v4, "ip4"}, {clusterv3.Cluster_V6_ONLY, "both", v6, "ip6"},
+		{clusterv3.Cluster_ALL, "both", v4 + " " + v6, "ip"},
 	} {
 		b := &both{}
 		addrs, ttl, err := lookup(t.Context(), b, c.family, c.host, time.Second)
@@ -91,7 +93,7 @@ func TestFamiliesOfAddresses(t *testing.T) {
 			t.Errorf("family %d of %s: %v, asked for %s, %v", c.family, c.host, got, b.asked, err)
 		}
 	}
-	if addrs, _, err := lookup(t.Context(), &both{}, program.DNSAuto, "none", time.Second); err == nil || addrs != nil {
+	if addrs, _, err := lookup(t.Context(), &both{}, clusterv3.Cluster_AUTO, "none", time.Second); err == nil || addrs != nil {
 		t.Errorf("%v %v", addrs, err)
 	}
 }

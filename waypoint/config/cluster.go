@@ -35,8 +35,9 @@ type compiledCluster struct {
 
 // clusterBase is what a Cluster says apart from its endpoints. It is compiled when the Cluster changes, and is immutable.
 type clusterBase struct {
-	out      program.Cluster // a template: Endpoints, Internal, DNS and OriginalDst are filled in per assignment
-	edsName  string          // "" if the endpoints are in the Cluster
+	out      program.Cluster                 // a template: Endpoints, Internal, DNS and OriginalDst are filled in per assignment
+	kind     clusterv3.Cluster_DiscoveryType // STATIC for one with a cluster_type
+	edsName  string                          // "" if the endpoints are in the Cluster
 	inline   *endpointv3.ClusterLoadAssignment
 	socket   *transport
 	matches  []socketMatch
@@ -200,7 +201,7 @@ func (d *decoder) base(c *clusterv3.Cluster) *clusterBase {
 func (b *clusterBase) own(c *clusterv3.Cluster) *clusterBase {
 	of := *b
 	of.out.Name, of.out.AltStatName, of.out.Metadata = c.GetName(), c.GetAltStatName(), c.GetMetadata()
-	if of.out.Type == program.EDS {
+	if of.kind == clusterv3.Cluster_EDS {
 		of.edsName = c.GetEdsClusterConfig().GetServiceName()
 		if of.edsName == "" {
 			of.edsName = c.GetName()
@@ -223,43 +224,20 @@ func (b *clusterBase) setType(d *decoder, c *clusterv3.Cluster) error {
 	if ct := c.GetClusterType(); ct != nil {
 		return b.dynamic(d, ct)
 	}
-	switch c.GetType() {
-	case clusterv3.Cluster_STATIC:
-		b.out.Type = program.Static
-	case clusterv3.Cluster_EDS:
-		b.out.Type = program.EDS
+	switch b.kind = c.GetType(); b.kind {
+	case clusterv3.Cluster_STATIC, clusterv3.Cluster_EDS, clusterv3.Cluster_ORIGINAL_DST:
 	case clusterv3.Cluster_STRICT_DNS, clusterv3.Cluster_LOGICAL_DNS:
-		b.out.Type = program.StrictDNS
-		if c.GetType() == clusterv3.Cluster_LOGICAL_DNS {
-			b.out.Type = program.LogicalDNS
-		}
 		b.out.DNS = &program.DNS{
 			RefreshRate: setting.Duration(c.GetDnsRefreshRate(), 5*time.Second), // Envoy's default
 			Jitter:      c.GetDnsJitter().AsDuration(),
 			RespectTTL:  c.GetRespectDnsTtl(),
 			KeepsLast:   c.GetType() == clusterv3.Cluster_LOGICAL_DNS,
-			Family:      dnsFamily(c.GetDnsLookupFamily()),
+			Family:      c.GetDnsLookupFamily(),
 		}
-	case clusterv3.Cluster_ORIGINAL_DST:
-		b.out.Type = program.OriginalDstType
 	default:
 		return fmt.Errorf("type %v is not supported", c.GetType())
 	}
 	return nil
-}
-
-func dnsFamily(f clusterv3.Cluster_DnsLookupFamily) program.DNSFamily {
-	switch f {
-	case clusterv3.Cluster_V4_ONLY:
-		return program.DNSV4Only
-	case clusterv3.Cluster_V6_ONLY:
-		return program.DNSV6Only
-	case clusterv3.Cluster_V4_PREFERRED:
-		return program.DNSV4Preferred
-	case clusterv3.Cluster_ALL:
-		return program.DNSAll
-	}
-	return program.DNSAuto
 }
 
 // service reads what istiod says of the service behind the cluster, for telemetry.
@@ -286,7 +264,7 @@ func (b *clusterBase) build(cla *endpointv3.ClusterLoadAssignment, from *reader)
 	if c.Dynamic != nil {
 		return &c
 	}
-	if c.Type == program.OriginalDstType {
+	if b.kind == clusterv3.Cluster_ORIGINAL_DST {
 		c.OriginalDst = b.originalDst()
 		return &c
 	}

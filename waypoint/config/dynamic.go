@@ -27,9 +27,8 @@ func (b *clusterBase) dynamic(d *decoder, ct *clusterv3.Cluster_CustomClusterTyp
 		return fmt.Errorf("cluster_type %q: sub_clusters_config is not supported", ct.GetName())
 	}
 	cache := m.GetDnsCacheConfig()
-	b.out.Type = program.DynamicDNS
 	b.out.Dynamic = &program.Dynamic{ // with Envoy's defaults
-		Family:     dnsFamily(cache.GetDnsLookupFamily()),
+		Family:     cache.GetDnsLookupFamily(),
 		Refresh:    setting.Duration(cache.GetDnsRefreshRate(), time.Minute),
 		MinRefresh: setting.Duration(cache.GetDnsMinRefreshRate(), 5*time.Second),
 		Timeout:    setting.Duration(cache.GetDnsQueryTimeout(), 5*time.Second),

@@ -9,8 +9,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
-
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
@@ -192,7 +191,7 @@ func (g *graph) lead(p *path, visiting []string) error {
 	if b.out.Refused != nil {
 		return fmt.Errorf("cluster %q: %w", to.name, b.out.Refused)
 	}
-	if b.out.Type == program.OriginalDstType {
+	if b.kind == clusterv3.Cluster_ORIGINAL_DST {
 		to.socket = b.socket
 		return nil
 	}

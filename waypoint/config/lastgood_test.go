@@ -39,7 +39,7 @@ func TestLastGoodCluster(t *testing.T) {
 		m.Endpoints[0].LbEndpoints = m.Endpoints[0].LbEndpoints[:1]
 	})
 	p, report := c.Compile(res)
-	if x := p.Clusters[hello5000]; x.Refused != nil || x.Type != program.EDS || len(x.Endpoints) != 1 || len(good.Clusters[hello5000].Endpoints) != 2 {
+	if x := p.Clusters[hello5000]; x.Refused != nil || c.clusters[hello5000].base.kind != clusterv3.Cluster_EDS || len(x.Endpoints) != 1 || len(good.Clusters[hello5000].Endpoints) != 2 {
 		t.Errorf("%+v", x)
 	}
 	if b := lastGood(t, report); b.TypeURL != TypeCluster || b.Name != hello5000 {

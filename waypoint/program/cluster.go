@@ -6,13 +6,13 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 )
 
 // Cluster is a compiled cluster. Its load-balancer state and its connections live in package cluster, under Name.
 type Cluster struct {
 	Name string
-	Type ClusterType
 	// Internal is set when the cluster's only endpoint is an internal listener that dispatches (main_internal): a tunnel that
 	// is routed here goes on inside the process.
 	Internal *Dispatch
@@ -24,7 +24,7 @@ type Cluster struct {
 	Drop float64
 	// OriginalDst is set for clusters whose endpoint is the tunnel's own destination.
 	OriginalDst *OriginalDst
-	// DNS names to resolve, for StrictDNS and LogicalDNS.
+	// DNS names to resolve, for clusters of type STRICT_DNS and LOGICAL_DNS.
 	DNS *DNS
 	// Dynamic is set for clusters whose endpoints are the names that clients ask for.
 	Dynamic *Dynamic
@@ -77,19 +77,6 @@ type AnswerHeads struct {
 
 // Service names the service that a cluster stands for.
 type Service struct{ Host, Name, Namespace string }
-
-// ClusterType is Cluster.type.
-type ClusterType uint8
-
-// The discovery types.
-const (
-	Static ClusterType = iota
-	EDS
-	StrictDNS
-	LogicalDNS
-	OriginalDstType
-	DynamicDNS // cluster_type envoy.clusters.dynamic_forward_proxy
-)
 
 // Protocol says how HTTP requests are sent upstream (HttpProtocolOptions).
 type Protocol uint8
@@ -194,7 +181,7 @@ type DNS struct {
 	Names       []DNSName
 	RefreshRate time.Duration // Envoy's default is 5 s; istiod sends 60 s
 	Jitter      time.Duration // a random time up to this one is added to each pause
-	Family      DNSFamily
+	Family      clusterv3.Cluster_DnsLookupFamily
 	RespectTTL  bool // an answer holds for its TTL, if it has one, rather than for RefreshRate
 	KeepsLast   bool // a name that is gone keeps the addresses that it had, as in Envoy's LOGICAL_DNS
 }
@@ -207,7 +194,7 @@ type Dynamic struct {
 	Port uint16
 	// Hops follow the dial.
 	Hops   []Hop
-	Family DNSFamily
+	Family clusterv3.Cluster_DnsLookupFamily
 	// An answer holds for its TTL, and at least for MinRefresh, Envoy's default being 5 s. Refresh, 60 s, is for answers without a TTL
 	// and for failures.
 	Refresh, MinRefresh time.Duration
@@ -223,18 +210,6 @@ type DNSName struct {
 	Port     uint16
 	Template Endpoint // Hops holds what follows the dial
 }
-
-// DNSFamily is Cluster.dns_lookup_family.
-type DNSFamily uint8
-
-// The families.
-const (
-	DNSAuto DNSFamily = iota
-	DNSV4Only
-	DNSV6Only
-	DNSV4Preferred
-	DNSAll
-)
 
 // LB is the load-balancing policy.
 type LB struct {
