@@ -3,6 +3,7 @@ package extensions
 import (
 	"bufio"
 	"context"
+	"fmt"
 	"net/http"
 	"os"
 	"os/exec"
@@ -34,15 +35,15 @@ func TestProgram(t *testing.T) {
 	}
 	dir := t.TempDir()
 	write := func(name, text string) { must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600)) }
-	const ours = "module github.com/gowaypoint/gowaypoint\n"
-	write("go.mod", strings.Replace(read("go.mod"), ours,
-		"module example.com/reader\n\nrequire github.com/gowaypoint/gowaypoint v0.0.0\nreplace github.com/gowaypoint/gowaypoint => "+root+"\n", 1))
-	write("go.sum", read("go.sum"))
+	// In a workspace our module has no version, as in its own folder: so what is compiled there serves here.
+	language := regexp.MustCompile(`(?m)^go .*\n`).FindString(read("go.mod"))
+	write("go.mod", "module example.com/reader\n"+language)
+	write("go.work", fmt.Sprintf("%suse .\nuse %q\n", language, root))
 	for _, f := range named.FindAllStringSubmatch(read("docs/extensions.md"), -1) {
 		write(f[1], f[2])
 	}
-	build := exec.Command("go", "build", "-mod=mod", "-o", "reader", ".")
-	build.Dir, build.Env = dir, append(os.Environ(), "GOWORK=off")
+	build := exec.Command("go", "build", "-o", "reader", ".")
+	build.Dir, build.Env = dir, append(os.Environ(), "GOWORK=auto")
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}

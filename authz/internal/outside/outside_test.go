@@ -25,7 +25,7 @@ import (
 // named is a block of Markdown with a file name after its language.
 var named = regexp.MustCompile("(?ms)^```[a-z]+ (\\S+)$\n(.*?)^```$")
 
-// module writes the files of the document into a new module, which takes ours from this folder. It needs the module cache and no network.
+// module writes the files of the document into a new module, which takes ours from this folder.
 func module(t *testing.T) string {
 	t.Helper()
 	root, err := filepath.Abs("../../..")
@@ -40,14 +40,10 @@ func module(t *testing.T) string {
 		return string(text)
 	}
 	dir := t.TempDir()
-	const ours = "module github.com/gowaypoint/gowaypoint\n"
-	mod := read("go.mod")
-	if !strings.Contains(mod, ours) {
-		t.Fatal("go.mod is of another module")
-	}
-	// The versions that our module asks for, so that nothing has to be looked up.
-	write(t, dir, "go.mod", strings.Replace(mod, ours, "module example.com/reader\n\nrequire github.com/gowaypoint/gowaypoint v0.0.0\nreplace github.com/gowaypoint/gowaypoint => "+root+"\n", 1))
-	write(t, dir, "go.sum", read("go.sum"))
+	// In a workspace our module has no version, as in its own folder: so what is compiled there serves here.
+	language := regexp.MustCompile(`(?m)^go .*\n`).FindString(read("go.mod"))
+	write(t, dir, "go.mod", "module example.com/reader\n"+language)
+	write(t, dir, "go.work", fmt.Sprintf("%suse .\nuse %q\n", language, root))
 	files := named.FindAllStringSubmatch(read("docs/authz-go.md"), -1)
 	if len(files) < 8 {
 		t.Fatalf("%d files", len(files))
@@ -71,8 +67,7 @@ func write(t *testing.T, dir, name, text string) {
 func run(t *testing.T, dir string, args ...string) string {
 	t.Helper()
 	c := exec.Command(args[0], args[1:]...)
-	// Compiled as make test does it, so that packages which both need are compiled once.
-	c.Dir, c.Env = dir, append(os.Environ(), "GOFLAGS="+os.Getenv("GOFLAGS")+" -mod=mod -ldflags=-w", "GOPROXY=off", "GOWORK=off")
+	c.Dir, c.Env = dir, append(os.Environ(), "GOWORK=auto")
 	out, err := c.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%s: %v\n%s", strings.Join(args, " "), err, out)
