@@ -110,6 +110,9 @@ func TestSameAsEnvoy(t *testing.T) {
 				for v, client := range clients {
 					p.play(c.Says)
 					o := beside.Ask(client, hostOf(i), request)
+					if c.Filter["observability_mode"] == true {
+						p.awaitStream()
+					}
 					o["shown"] = s.Neutral(p.transcript())
 					got[s] = append(got[s], beside.Outcome{Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o})
 				}

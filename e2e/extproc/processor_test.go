@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
@@ -26,13 +27,22 @@ type processor struct {
 	says  map[string]any // by the part's name, such as request_headers
 	shown []string
 	over  sync.WaitGroup
+	begun chan struct{} // gets a value when a stream begins
 }
 
 // play names what the processor says from now on, and forgets what it was shown.
 func (p *processor) play(says map[string]any) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.says, p.shown = says, nil
+	p.says, p.shown, p.begun = says, nil, make(chan struct{}, 1)
+}
+
+// awaitStream waits until a stream has begun since play. A request does not wait for a processor that only listens, and may be over before that.
+func (p *processor) awaitStream() {
+	select {
+	case <-p.begun:
+	case <-time.After(30 * time.Second): // the transcript is empty then, and the test fails
+	}
 }
 
 // transcript is what the processor was shown since play, when its streams have ended.
@@ -47,6 +57,12 @@ func (p *processor) transcript() string {
 func (p *processor) Process(s servicev3.ExternalProcessor_ProcessServer) error {
 	p.over.Add(1)
 	defer p.over.Done()
+	p.mu.Lock()
+	select {
+	case p.begun <- struct{}{}:
+	default:
+	}
+	p.mu.Unlock()
 	var held []byte
 	for {
 		q, err := s.Recv()
