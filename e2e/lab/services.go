@@ -11,11 +11,13 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
+	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/labels"
-	"k8s.io/client-go/informers"
+	"k8s.io/apimachinery/pkg/runtime"
 	clientset "k8s.io/client-go/kubernetes"
 	corelisters "k8s.io/client-go/listers/core/v1"
 	discoverylisters "k8s.io/client-go/listers/discovery/v1"
+	"k8s.io/client-go/tools/cache"
 )
 
 // services is what kube-proxy and the cluster's DNS know of services.
@@ -26,15 +28,19 @@ type services struct {
 
 // followServices keeps the services like the API server's, until ctx ends. It returns when they are filled.
 func followServices(ctx context.Context, client clientset.Interface) (*services, error) {
-	factory := informers.NewSharedInformerFactory(client, 0)
-	s := &services{factory.Core().V1().Services().Lister(), factory.Discovery().V1().EndpointSlices().Lister()}
-	factory.Start(ctx.Done())
-	for kind, ok := range factory.WaitForCacheSync(ctx.Done()) {
-		if !ok {
-			return nil, fmt.Errorf("the API server does not tell its %v", kind)
-		}
+	// Package informers would do this, too, but takes over a minute to compile.
+	follow := func(group cache.Getter, resource string, kind runtime.Object) cache.SharedIndexInformer {
+		all := cache.NewListWatchFromClient(group, resource, corev1.NamespaceAll, fields.Everything())
+		informer := cache.NewSharedIndexInformer(all, kind, 0, cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc})
+		go informer.RunWithContext(ctx)
+		return informer
 	}
-	return s, nil
+	named := follow(client.CoreV1().RESTClient(), "services", &corev1.Service{})
+	behind := follow(client.DiscoveryV1().RESTClient(), "endpointslices", &discoveryv1.EndpointSlice{})
+	if !cache.WaitForCacheSync(ctx.Done(), named.HasSynced, behind.HasSynced) {
+		return nil, errors.New("the API server does not tell its services and their endpoints")
+	}
+	return &services{corelisters.NewServiceLister(named.GetIndexer()), discoverylisters.NewEndpointSliceLister(behind.GetIndexer())}, nil
 }
 
 // behind does what kube-proxy does with an address: one of a service leads to an endpoint, any other to itself.

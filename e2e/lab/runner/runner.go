@@ -12,8 +12,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/types"
-	"k8s.io/client-go/informers"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/tools/cache"
 )
@@ -74,8 +74,8 @@ func (r *Runner) Run(ctx context.Context) error {
 	if err := r.register(ctx, port); err != nil {
 		return fmt.Errorf("registering node %s: %w", r.Node, err)
 	}
-	factory := informers.NewSharedInformerFactory(r.Client, 0)
-	informer := factory.Core().V1().Pods().Informer()
+	pods := cache.NewListWatchFromClient(r.Client.CoreV1().RESTClient(), "pods", corev1.NamespaceAll, fields.Everything())
+	informer := cache.NewSharedInformer(pods, &corev1.Pod{}, 0)
 	if _, err := informer.AddEventHandler(cache.ResourceEventHandlerFuncs{
 		AddFunc:    func(o any) { r.observe(ctx, o) },
 		UpdateFunc: func(_, o any) { r.observe(ctx, o) },
@@ -83,9 +83,7 @@ func (r *Runner) Run(ctx context.Context) error {
 	}); err != nil {
 		return err
 	}
-	factory.Start(ctx.Done())
-	<-ctx.Done()
-	factory.Shutdown()
+	informer.RunWithContext(ctx)
 	return nil
 }
 
