@@ -18,26 +18,15 @@ func As[M proto.Message](config proto.Message) (M, error) {
 	return c, nil
 }
 
-// Of makes [Compiler.New] of a function that takes the filter's own message.
-func Of[M proto.Message, F any](compile func(name string, c M) (F, error)) func(string, proto.Message) (F, error) {
-	return func(name string, config proto.Message) (f F, _ error) {
+// Of makes a filter's compiler from a function that takes the filter's own message.
+func Of[M proto.Message, F any](compile func(name string, c M) (F, error)) Compiler[F] {
+	return Compiler[F]{New: func(name string, config proto.Message) (f F, _ error) {
 		c, err := As[M](config)
 		if err != nil {
 			return f, err
 		}
 		return compile(name, c)
-	}
-}
-
-// OfRoute makes [Compiler.NewRoute] of such a function.
-func OfRoute[M proto.Message](compile func(c M) (any, error)) func(proto.Message) (any, error) {
-	return func(config proto.Message) (any, error) {
-		c, err := As[M](config)
-		if err != nil {
-			return nil, err
-		}
-		return compile(c)
-	}
+	}}
 }
 
 // Counting makes the compiler of a filter that has counters for each connection manager: stats is what their names begin with, such as "http.inbound.".
@@ -53,6 +42,18 @@ func Counting[M proto.Message](compile func(stats, name string, c M) (HTTP, erro
 		return compile("http."+prefix, name, c)
 	}
 	return Compiler[HTTP]{New: func(name string, config proto.Message) (HTTP, error) { return in("", name, config) }, In: in}
+}
+
+// WithRoutes returns k for a filter that routes configure, too. What compile makes of their message is what [Life.PerRoute] returns.
+func WithRoutes[M proto.Message, R any](k Compiler[HTTP], compile func(c M) (R, error)) Compiler[HTTP] {
+	k.NewRoute = func(config proto.Message) (any, error) {
+		c, err := As[M](config)
+		if err != nil {
+			return nil, err
+		}
+		return compile(c)
+	}
+	return k
 }
 
 // At returns what holds for a request: the configuration of its route for the filter of that name, if that is a T, or else the filter's own.

@@ -35,12 +35,11 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 		counter := func(what string) *metrics.Counter { return stats.EnvoyCounter(base + "api_key_auth." + what) }
 		return &httpFilter{name, s, counter("allowed"), counter("unauthorized"), counter("forbidden")}, err
 	})
-	out.NewRoute = filter.OfRoute(func(c *keyv3.ApiKeyAuthPerRoute) (any, error) {
+	return filter.WithRoutes(out, func(c *keyv3.ApiKeyAuthPerRoute) (any, error) {
 		s, err := compile(c.GetCredentials(), c.GetKeySources(), c.GetForwarding())
 		s.only = c.GetAllowedClients()
 		return s, err
 	})
-	return out
 }
 
 // settings are those of the filter, or what a route puts in their place: nil is nothing.

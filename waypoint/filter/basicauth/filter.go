@@ -33,20 +33,18 @@ import (
 
 // HTTP returns the compiler. Counters go to stats.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.Compiler[filter.HTTP]{
-		New: filter.Of(func(name string, c *basicv3.BasicAuth) (filter.HTTP, error) {
-			if c.GetAllowMissing() && !c.GetEmitDynamicMetadata() {
-				return nil, errors.New("allow_missing: it needs emit_dynamic_metadata")
-			}
-			list, err := newUsers(c.GetUsers(), c.GetRealm())
-			return &httpFilter{
-				name: name, forward: strings.ToLower(c.GetForwardUsernameHeader()), from: cmp.Or(strings.ToLower(c.GetAuthenticationHeader()), "authorization"),
-				allowMissing: c.GetAllowMissing(), emit: c.GetEmitDynamicMetadata(), list: list,
-				allowed: stats.Counter("http.basic_auth.allowed"), denied: stats.Counter("http.basic_auth.denied"),
-			}, err
-		}),
-		NewRoute: filter.OfRoute(func(c *basicv3.BasicAuthPerRoute) (any, error) { return newUsers(c.GetUsers(), c.GetRealm()) }),
-	}
+	out := filter.Of(func(name string, c *basicv3.BasicAuth) (filter.HTTP, error) {
+		if c.GetAllowMissing() && !c.GetEmitDynamicMetadata() {
+			return nil, errors.New("allow_missing: it needs emit_dynamic_metadata")
+		}
+		list, err := newUsers(c.GetUsers(), c.GetRealm())
+		return &httpFilter{
+			name: name, forward: strings.ToLower(c.GetForwardUsernameHeader()), from: cmp.Or(strings.ToLower(c.GetAuthenticationHeader()), "authorization"),
+			allowMissing: c.GetAllowMissing(), emit: c.GetEmitDynamicMetadata(), list: list,
+			allowed: stats.Counter("http.basic_auth.allowed"), denied: stats.Counter("http.basic_auth.denied"),
+		}, err
+	})
+	return filter.WithRoutes(out, func(c *basicv3.BasicAuthPerRoute) (any, error) { return newUsers(c.GetUsers(), c.GetRealm()) })
 }
 
 // users are who may pass.

@@ -24,9 +24,9 @@ import (
 
 // HTTP returns the compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
-	return filter.Compiler[filter.HTTP]{New: filter.Of(func(name string, c *limitv3.BodySizeLimit) (filter.HTTP, error) {
+	return filter.Of(func(name string, c *limitv3.BodySizeLimit) (filter.HTTP, error) {
 		return &httpFilter{name: name, most: c.GetMaxRequestBytes().GetValue()}, nil
-	})}
+	})
 }
 
 type httpFilter struct {

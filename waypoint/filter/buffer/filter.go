@@ -31,17 +31,15 @@ const off limit = -1
 
 // HTTP returns the compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
-	return filter.Compiler[filter.HTTP]{
-		New: filter.Of(func(name string, c *bufferv3.Buffer) (filter.HTTP, error) {
-			return &httpFilter{name: name, most: limitOf(c)}, nil
-		}),
-		NewRoute: filter.OfRoute(func(c *bufferv3.BufferPerRoute) (any, error) {
-			if c.GetDisabled() {
-				return off, nil
-			}
-			return limitOf(c.GetBuffer()), nil
-		}),
-	}
+	out := filter.Of(func(name string, c *bufferv3.Buffer) (filter.HTTP, error) {
+		return &httpFilter{name: name, most: limitOf(c)}, nil
+	})
+	return filter.WithRoutes(out, func(c *bufferv3.BufferPerRoute) (any, error) {
+		if c.GetDisabled() {
+			return off, nil
+		}
+		return limitOf(c.GetBuffer()), nil
+	})
 }
 
 func limitOf(c *bufferv3.Buffer) limit { return limit(c.GetMaxRequestBytes().GetValue()) }

@@ -47,8 +47,7 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	out := filter.Counting(func(base, name string, c *compressorv3.Compressor) (filter.HTTP, error) {
 		return compile(base, name, c, o)
 	})
-	out.NewRoute = filter.OfRoute(func(c *compressorv3.CompressorPerRoute) (any, error) { return compileRoute(c, o) })
-	return out
+	return filter.WithRoutes(out, func(c *compressorv3.CompressorPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
 type httpFilter struct {

@@ -27,12 +27,12 @@ import (
 
 // Network returns the compiler.
 func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
-	return filter.Compiler[filter.Network]{New: filter.Of(func(name string, c *limitv3.ConnectionLimit) (filter.Network, error) {
+	return filter.Of(func(name string, c *limitv3.ConnectionLimit) (filter.Network, error) {
 		return &networkFilter{
 			name: name, most: c.GetMaxConnections().GetValue(), delay: c.GetDelay().AsDuration(), off: !consult.Enabled(c.GetRuntimeEnabled()),
 			limited: stats.EnvoyCounter("connection_limit." + c.GetStatPrefix() + ".limited_connections"), open: map[uint64]bool{},
 		}, nil
-	})}
+	})
 }
 
 type networkFilter struct {

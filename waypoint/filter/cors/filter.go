@@ -36,13 +36,11 @@ import (
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] { return compiler(stats, rand.Uint64N) }
 
 func compiler(stats *metrics.Stats, draw func(n uint64) uint64) filter.Compiler[filter.HTTP] {
-	return filter.Compiler[filter.HTTP]{
-		New: filter.Of(func(name string, _ *corsv3.Cors) (filter.HTTP, error) {
-			return &httpFilter{name: name, draw: draw,
-				valid: stats.Counter("http.cors.origin_valid"), invalid: stats.Counter("http.cors.origin_invalid")}, nil
-		}),
-		NewRoute: filter.OfRoute(func(c *corsv3.CorsPolicy) (any, error) { return compile(c) }),
-	}
+	out := filter.Of(func(name string, _ *corsv3.Cors) (filter.HTTP, error) {
+		return &httpFilter{name: name, draw: draw,
+			valid: stats.Counter("http.cors.origin_valid"), invalid: stats.Counter("http.cors.origin_invalid")}, nil
+	})
+	return filter.WithRoutes(out, compile)
 }
 
 // policy is a compiled CorsPolicy.

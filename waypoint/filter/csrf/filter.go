@@ -32,8 +32,7 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 		counter := func(what string) *metrics.Counter { return stats.EnvoyCounter(base + "csrf." + what) }
 		return &httpFilter{name, p, counter("missing_source_origin"), counter("request_invalid"), counter("request_valid")}, err
 	})
-	out.NewRoute = filter.OfRoute(func(c *csrfv3.CsrfPolicy) (any, error) { return compile(c) })
-	return out
+	return filter.WithRoutes(out, compile)
 }
 
 type policy struct {

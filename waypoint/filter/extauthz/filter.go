@@ -66,8 +66,7 @@ type Options struct {
 // HTTP returns the compiler of the HTTP filter.
 func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	out := filter.Counting(func(base, name string, c *authzv3.ExtAuthz) (filter.HTTP, error) { return compile(base, name, c, o) })
-	out.NewRoute = filter.OfRoute(func(c *authzv3.ExtAuthzPerRoute) (any, error) { return compileRoute(c, o) })
-	return out
+	return filter.WithRoutes(out, func(c *authzv3.ExtAuthzPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
 // bodySettings say how much of a body the service sees.

@@ -22,7 +22,7 @@ import (
 // connection is not asked about again. One that a policy concerns only since the configuration has changed is closed instead, so that its
 // client comes again and is asked about.
 func Network(o Options) filter.Compiler[filter.Network] {
-	return filter.Compiler[filter.Network]{New: filter.Of(func(name string, c *networkv3.ExtAuthz) (filter.Network, error) { return newNetwork(name, c, o) })}
+	return filter.Of(func(name string, c *networkv3.ExtAuthz) (filter.Network, error) { return newNetwork(name, c, o) })
 }
 
 type networkFilter struct {

@@ -80,8 +80,7 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	out := filter.Counting(func(base, name string, c *extprocv3.ExternalProcessor) (filter.HTTP, error) {
 		return compile(base, name, c, o)
 	})
-	out.NewRoute = filter.OfRoute(func(c *extprocv3.ExtProcPerRoute) (any, error) { return compileRoute(c, o) })
-	return out
+	return filter.WithRoutes(out, func(c *extprocv3.ExtProcPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
 // settings are what a route may overrule.

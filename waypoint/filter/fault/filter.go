@@ -43,20 +43,18 @@ import (
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] { return compiler(stats, rand.Uint64N) }
 
 func compiler(stats *metrics.Stats, draw func(n uint64) uint64) filter.Compiler[filter.HTTP] {
-	return filter.Compiler[filter.HTTP]{
-		New: filter.Of(func(name string, c *faultv3.HTTPFault) (filter.HTTP, error) {
-			s, err := compile(c)
-			if err != nil {
-				return nil, err
-			}
-			return &httpFilter{
-				name: name, settings: s, draw: draw,
-				delays: stats.Counter("http.fault.delays_injected"), aborts: stats.Counter("http.fault.aborts_injected"),
-				overflows: stats.Counter("http.fault.faults_overflow"), shown: stats.Gauge("http.fault.active_faults"),
-			}, nil
-		}),
-		NewRoute: filter.OfRoute(func(c *faultv3.HTTPFault) (any, error) { return compile(c) }),
-	}
+	out := filter.Of(func(name string, c *faultv3.HTTPFault) (filter.HTTP, error) {
+		s, err := compile(c)
+		if err != nil {
+			return nil, err
+		}
+		return &httpFilter{
+			name: name, settings: s, draw: draw,
+			delays: stats.Counter("http.fault.delays_injected"), aborts: stats.Counter("http.fault.aborts_injected"),
+			overflows: stats.Counter("http.fault.faults_overflow"), shown: stats.Gauge("http.fault.active_faults"),
+		}, nil
+	})
+	return filter.WithRoutes(out, compile)
 }
 
 // settings are one configuration.

@@ -42,13 +42,11 @@ const maxMessage = 4 << 20
 
 // HTTP returns the compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
-	return filter.Compiler[filter.HTTP]{
-		New: filter.Of(func(name string, c *transcoderv3.GrpcJsonTranscoder) (filter.HTTP, error) {
-			t, err := compile(c)
-			return &httpFilter{name: name, transcoder: t}, err
-		}),
-		NewRoute: filter.OfRoute(func(c *transcoderv3.GrpcJsonTranscoder) (any, error) { return compile(c) }),
-	}
+	out := filter.Of(func(name string, c *transcoderv3.GrpcJsonTranscoder) (filter.HTTP, error) {
+		t, err := compile(c)
+		return &httpFilter{name: name, transcoder: t}, err
+	})
+	return filter.WithRoutes(out, compile)
 }
 
 // transcoder is a compiled configuration.

@@ -27,28 +27,26 @@ import (
 
 // HTTP returns the compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
-	return filter.Compiler[filter.HTTP]{
-		New: filter.Of(func(name string, c *grpcstatsv3.FilterConfig) (filter.HTTP, error) {
-			f := &httpFilter{name: name}
-			for _, field := range []struct {
-				name  string
-				isSet bool
-			}{
-				{"stats_for_all_methods", c.GetStatsForAllMethods().GetValue()},
-				{"individual_method_stats_allowlist", c.GetIndividualMethodStatsAllowlist() != nil},
-				{"enable_upstream_stats", c.GetEnableUpstreamStats()},
-				{"replace_dots_in_grpc_service_name", c.GetReplaceDotsInGrpcServiceName()},
-			} {
-				if field.isSet {
-					f.notes = append(f.notes, field.name+": there are no counters per gRPC method")
-				}
+	return filter.Of(func(name string, c *grpcstatsv3.FilterConfig) (filter.HTTP, error) {
+		f := &httpFilter{name: name}
+		for _, field := range []struct {
+			name  string
+			isSet bool
+		}{
+			{"stats_for_all_methods", c.GetStatsForAllMethods().GetValue()},
+			{"individual_method_stats_allowlist", c.GetIndividualMethodStatsAllowlist() != nil},
+			{"enable_upstream_stats", c.GetEnableUpstreamStats()},
+			{"replace_dots_in_grpc_service_name", c.GetReplaceDotsInGrpcServiceName()},
+		} {
+			if field.isSet {
+				f.notes = append(f.notes, field.name+": there are no counters per gRPC method")
 			}
-			if !c.GetEmitFilterState() {
-				return idle{f}, nil
-			}
-			return f, nil
-		}),
-	}
+		}
+		if !c.GetEmitFilterState() {
+			return idle{f}, nil
+		}
+		return f, nil
+	})
 }
 
 // idle is the filter when its counts would go nowhere. It does not see bodies.

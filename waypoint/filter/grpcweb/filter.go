@@ -28,7 +28,7 @@ import (
 
 // HTTP returns the compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
-	return filter.Compiler[filter.HTTP]{New: filter.Of(func(name string, _ *grpcwebv3.GrpcWeb) (filter.HTTP, error) { return &httpFilter{name}, nil })}
+	return filter.Of(func(name string, _ *grpcwebv3.GrpcWeb) (filter.HTTP, error) { return &httpFilter{name}, nil })
 }
 
 const (

@@ -42,13 +42,11 @@ import (
 func HTTP(o format.Options) filter.Compiler[filter.HTTP] {
 	o.OmitEmpty = true // as in Envoy
 	o.Report = nil     // an identity that is silently empty is worse than a chain that is refused
-	return filter.Compiler[filter.HTTP]{
-		New: filter.Of(func(name string, c *mutationv3.HeaderMutation) (filter.HTTP, error) {
-			own, err := compileAll(c.GetMutations(), o)
-			return &httpFilter{name: name, own: own, specificLast: c.GetMostSpecificHeaderMutationsWins()}, err
-		}),
-		NewRoute: filter.OfRoute(func(c *mutationv3.HeaderMutationPerRoute) (any, error) { return compileAll(c.GetMutations(), o) }),
-	}
+	out := filter.Of(func(name string, c *mutationv3.HeaderMutation) (filter.HTTP, error) {
+		own, err := compileAll(c.GetMutations(), o)
+		return &httpFilter{name: name, own: own, specificLast: c.GetMostSpecificHeaderMutationsWins()}, err
+	})
+	return filter.WithRoutes(out, func(c *mutationv3.HeaderMutationPerRoute) (any, error) { return compileAll(c.GetMutations(), o) })
 }
 
 // mutations are those of the filter, or of one level of the routes.

@@ -38,18 +38,16 @@ const maxValue = 8 << 10
 
 // HTTP returns the compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
-	return filter.Compiler[filter.HTTP]{
-		New: filter.Of(func(name string, c *configv3.Config) (filter.HTTP, error) {
-			r, err := compile(c) // it may have no rules, and leave them to routes
-			return &httpFilter{name: name, rules: r}, err
-		}),
-		NewRoute: filter.OfRoute(func(c *configv3.Config) (any, error) {
-			if len(c.GetRequestRules())+len(c.GetResponseRules()) == 0 {
-				return nil, errors.New("neither request_rules nor response_rules are set")
-			}
-			return compile(c)
-		}),
-	}
+	out := filter.Of(func(name string, c *configv3.Config) (filter.HTTP, error) {
+		r, err := compile(c) // it may have no rules, and leave them to routes
+		return &httpFilter{name: name, rules: r}, err
+	})
+	return filter.WithRoutes(out, func(c *configv3.Config) (any, error) {
+		if len(c.GetRequestRules())+len(c.GetResponseRules()) == 0 {
+			return nil, errors.New("neither request_rules nor response_rules are set")
+		}
+		return compile(c)
+	})
 }
 
 type rules struct{ request, response []rule }

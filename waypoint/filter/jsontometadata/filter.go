@@ -38,7 +38,7 @@ const maxBody = 1 << 20
 
 // HTTP returns the compiler.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.Compiler[filter.HTTP]{New: filter.Of(func(name string, c *jsonv3.JsonToMetadata) (filter.HTTP, error) {
+	return filter.Of(func(name string, c *jsonv3.JsonToMetadata) (filter.HTTP, error) {
 		f := &httpFilter{name: name}
 		var err error
 		if f.request, err = compile(c.GetRequestRules(), stats, "json_to_metadata.rq."); err != nil {
@@ -51,7 +51,7 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 			return nil, errors.New("neither request_rules nor response_rules are set")
 		}
 		return f, nil
-	})}
+	})
 }
 
 // side are the rules for one message; nil: there are none.

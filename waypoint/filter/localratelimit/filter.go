@@ -61,26 +61,25 @@ type source struct {
 
 func compiler(o Options, now func() time.Duration, draw func(n uint64) uint64) filter.Compiler[filter.HTTP] {
 	s := &source{Options: o, memory: &memory{}, now: now, draw: draw}
-	return filter.Compiler[filter.HTTP]{
-		New: filter.Of(func(name string, config *localv3.LocalRateLimit) (filter.HTTP, error) {
-			c, err := s.compile(name, config)
-			return &httpFilter{name: name, source: s, settings: c}, err
-		}),
-		NewRouteAt: func(place string, config proto.Message) (any, error) {
-			c, err := filter.As[*localv3.LocalRateLimit](config)
-			if err != nil {
-				return nil, err
-			}
-			out, err := s.compile("route "+place, c)
-			if err != nil {
-				return nil, err
-			}
-			if out.plan.all == nil { // as in Envoy
-				return nil, errors.New("token_bucket: must be set at a route")
-			}
-			return out, nil
-		},
+	out := filter.Of(func(name string, config *localv3.LocalRateLimit) (filter.HTTP, error) {
+		c, err := s.compile(name, config)
+		return &httpFilter{name: name, source: s, settings: c}, err
+	})
+	out.NewRouteAt = func(place string, config proto.Message) (any, error) {
+		c, err := filter.As[*localv3.LocalRateLimit](config)
+		if err != nil {
+			return nil, err
+		}
+		here, err := s.compile("route "+place, c)
+		if err != nil {
+			return nil, err
+		}
+		if here.plan.all == nil { // as in Envoy
+			return nil, errors.New("token_bucket: must be set at a route")
+		}
+		return here, nil
 	}
+	return out
 }
 
 // settings are one configuration.

@@ -19,7 +19,7 @@ import (
 // Writes: details local_ratelimit_close_over_limit; counter local_rate_limit.<stat_prefix>.rate_limited.
 func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
 	shared := &filter.Shared[string, bucket]{} // by share_key and token_bucket
-	return filter.Compiler[filter.Network]{New: filter.Of(func(name string, c *networkv3.LocalRateLimit) (filter.Network, error) {
+	return filter.Of(func(name string, c *networkv3.LocalRateLimit) (filter.Network, error) {
 		s, err := newSize(c.GetTokenBucket())
 		if err != nil {
 			return nil, err
@@ -28,7 +28,7 @@ func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
 			name: name, bucket: bucketOf(shared, c.GetShareKey(), s), off: !consult.Enabled(c.GetRuntimeEnabled()),
 			limited: stats.EnvoyCounter("local_rate_limit." + c.GetStatPrefix() + ".rate_limited"),
 		}, nil
-	})}
+	})
 }
 
 // bucketOf returns the bucket that filters with the same share_key have in common.

@@ -52,19 +52,17 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	}
 	known := &codes{}
 	stats := newOwnStats(o.Stats)
-	return filter.Compiler[filter.HTTP]{
-		New: filter.Of(func(name string, c *luav3.Lua) (filter.HTTP, error) {
-			f := &httpFilter{
-				name: name, o: o, stats: stats, context: c.GetFilterContext(), clearRoute: c.GetClearRouteCache() == nil || c.GetClearRouteCache().GetValue(), named: map[string]*code{},
-				executions: o.Stats.Counter("http.lua.executions"), errors: o.Stats.Counter("http.lua.errors"),
-			}
-			return f, f.compile(c, known)
-		}),
-		NewRoute: filter.OfRoute(func(c *luav3.LuaPerRoute) (any, error) {
-			code, err := source(c.GetSourceCode(), known)
-			return &perRoute{disabled: c.GetDisabled(), name: c.GetName(), code: code, context: c.GetFilterContext()}, err
-		}),
-	}
+	out := filter.Of(func(name string, c *luav3.Lua) (filter.HTTP, error) {
+		f := &httpFilter{
+			name: name, o: o, stats: stats, context: c.GetFilterContext(), clearRoute: c.GetClearRouteCache() == nil || c.GetClearRouteCache().GetValue(), named: map[string]*code{},
+			executions: o.Stats.Counter("http.lua.executions"), errors: o.Stats.Counter("http.lua.errors"),
+		}
+		return f, f.compile(c, known)
+	})
+	return filter.WithRoutes(out, func(c *luav3.LuaPerRoute) (any, error) {
+		code, err := source(c.GetSourceCode(), known)
+		return &perRoute{disabled: c.GetDisabled(), name: c.GetName(), code: code, context: c.GetFilterContext()}, err
+	})
 }
 
 // perRoute is what a route says of the filter.

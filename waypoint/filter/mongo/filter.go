@@ -20,20 +20,18 @@ import (
 
 // Network returns the compiler.
 func Network() filter.Compiler[filter.Network] {
-	return filter.Compiler[filter.Network]{
-		New: filter.Of(func(name string, c *mongov3.MongoProxy) (filter.Network, error) {
-			f := inert{name: name, notes: []string{"stat_prefix: MongoDB commands are not counted"}}
-			for field, isSet := range map[string]bool{
-				"access_log": c.GetAccessLog() != "", "delay": c.GetDelay() != nil,
-				"commands": len(c.GetCommands()) > 0, "emit_dynamic_metadata": c.GetEmitDynamicMetadata(),
-			} {
-				if isSet {
-					f.notes = append(f.notes, field+": not supported")
-				}
+	return filter.Of(func(name string, c *mongov3.MongoProxy) (filter.Network, error) {
+		f := inert{name: name, notes: []string{"stat_prefix: MongoDB commands are not counted"}}
+		for field, isSet := range map[string]bool{
+			"access_log": c.GetAccessLog() != "", "delay": c.GetDelay() != nil,
+			"commands": len(c.GetCommands()) > 0, "emit_dynamic_metadata": c.GetEmitDynamicMetadata(),
+		} {
+			if isSet {
+				f.notes = append(f.notes, field+": not supported")
 			}
-			return f, nil
-		}),
-	}
+		}
+		return f, nil
+	})
 }
 
 type inert struct {

@@ -49,34 +49,30 @@ type Options struct {
 // HTTP returns the compiler of the HTTP filter.
 func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	told := &peers{}
-	return filter.Compiler[filter.HTTP]{
-		New: filter.Of(func(name string, c *structpb.Struct) (filter.HTTP, error) {
-			f := &httpFilter{name: name, options: o, told: told}
-			r := reader{fields: c.GetFields()}
-			f.discover = r.methods("downstream_discovery", workloadDiscovery, baggage)
-			r.methods("upstream_discovery", workloadDiscovery, "upstream_filter_state")
-			f.answer = len(r.methods("downstream_propagation", baggage)) > 0 && o.Baggage != ""
-			f.tell = len(r.methods("upstream_propagation", baggage)) > 0 && o.Baggage != ""
-			f.shared = r.field("shared_with_upstream").GetBoolValue()
-			f.notes = r.rest()
-			if f.answer {
-				return answering{f}, nil
-			}
-			return f, nil
-		}),
-	}
+	return filter.Of(func(name string, c *structpb.Struct) (filter.HTTP, error) {
+		f := &httpFilter{name: name, options: o, told: told}
+		r := reader{fields: c.GetFields()}
+		f.discover = r.methods("downstream_discovery", workloadDiscovery, baggage)
+		r.methods("upstream_discovery", workloadDiscovery, "upstream_filter_state")
+		f.answer = len(r.methods("downstream_propagation", baggage)) > 0 && o.Baggage != ""
+		f.tell = len(r.methods("upstream_propagation", baggage)) > 0 && o.Baggage != ""
+		f.shared = r.field("shared_with_upstream").GetBoolValue()
+		f.notes = r.rest()
+		if f.answer {
+			return answering{f}, nil
+		}
+		return f, nil
+	})
 }
 
 // MetadataExchange returns the compiler of the network filter istio.metadata_exchange.
 func MetadataExchange(o Options) filter.Compiler[filter.Network] {
-	return filter.Compiler[filter.Network]{
-		New: filter.Of(func(name string, c *structpb.Struct) (filter.Network, error) {
-			r := reader{fields: c.GetFields()}
-			r.field("protocol")
-			on := r.field("enable_discovery").GetBoolValue()
-			return &networkFilter{name: name, options: o, discover: on, notes: r.rest()}, nil
-		}),
-	}
+	return filter.Of(func(name string, c *structpb.Struct) (filter.Network, error) {
+		r := reader{fields: c.GetFields()}
+		r.field("protocol")
+		on := r.field("enable_discovery").GetBoolValue()
+		return &networkFilter{name: name, options: o, discover: on, notes: r.rest()}, nil
+	})
 }
 
 // The methods by which peers are found and told.

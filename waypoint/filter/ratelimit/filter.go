@@ -55,10 +55,8 @@ type Options struct {
 
 // HTTP returns the compiler.
 func HTTP(o Options) filter.Compiler[filter.HTTP] {
-	return filter.Compiler[filter.HTTP]{
-		New:      filter.Of(func(name string, c *limitv3.RateLimit) (filter.HTTP, error) { return compile(name, c, o) }),
-		NewRoute: filter.OfRoute(func(c *limitv3.RateLimitPerRoute) (any, error) { return compileRoute(c, o) }),
-	}
+	out := filter.Of(func(name string, c *limitv3.RateLimit) (filter.HTTP, error) { return compile(name, c, o) })
+	return filter.WithRoutes(out, func(c *limitv3.RateLimitPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
 // defaultTimeout is Envoy's for a call to the service.

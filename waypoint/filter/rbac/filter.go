@@ -75,8 +75,7 @@ func (o Options) withDefaults() Options {
 func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	o = o.withDefaults()
 	out := filter.Counting(func(base, name string, c *httpv3.RBAC) (filter.HTTP, error) { return newHTTP(base, name, c, o) })
-	out.NewRoute = filter.OfRoute(func(c *httpv3.RBACPerRoute) (any, error) { return newRoute(c, o) })
-	return out
+	return filter.WithRoutes(out, func(c *httpv3.RBACPerRoute) (any, error) { return newRoute(c, o) })
 }
 
 func newHTTP(base, name string, c *httpv3.RBAC, o Options) (filter.HTTP, error) {

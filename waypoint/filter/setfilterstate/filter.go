@@ -41,39 +41,35 @@ import (
 
 // HTTP returns the compiler of the HTTP filter.
 func HTTP(o format.Options) filter.Compiler[filter.HTTP] {
-	return filter.Compiler[filter.HTTP]{
-		New: filter.Of(func(name string, c *httpv3.Config) (filter.HTTP, error) {
-			entries, err := compile("on_request_headers", c.GetOnRequestHeaders(), o)
-			if err != nil {
-				return nil, err
-			}
-			return &httpFilter{name: name, entries: entries, clearRoute: c.GetClearRouteCache()}, nil
-		}),
-	}
+	return filter.Of(func(name string, c *httpv3.Config) (filter.HTTP, error) {
+		entries, err := compile("on_request_headers", c.GetOnRequestHeaders(), o)
+		if err != nil {
+			return nil, err
+		}
+		return &httpFilter{name: name, entries: entries, clearRoute: c.GetClearRouteCache()}, nil
+	})
 }
 
 // Network returns the compiler of the network filter.
 func Network(o format.Options) filter.Compiler[filter.Network] {
-	return filter.Compiler[filter.Network]{
-		New: filter.Of(func(name string, c *networkv3.Config) (filter.Network, error) {
-			if len(c.GetOnDownstreamData()) > 0 {
-				return nil, errors.New("on_downstream_data: not supported; use on_new_connection")
-			}
-			entries, err := compile("on_new_connection", c.GetOnNewConnection(), o)
-			if err != nil {
-				return nil, err
-			}
-			handshake, err := compile("on_downstream_tls_handshake", c.GetOnDownstreamTlsHandshake(), o)
-			if err != nil {
-				return nil, err
-			}
-			// %REQUESTED_SERVER_NAME%, or the attribute of expressions
-			serverName := slices.ContainsFunc(slices.Concat(c.GetOnNewConnection(), c.GetOnDownstreamTlsHandshake()), func(v *commonv3.FilterStateValue) bool {
-				return strings.Contains(strings.ToUpper(v.GetFormatString().GetTextFormatSource().GetInlineString()), "REQUESTED_SERVER_NAME")
-			})
-			return &networkFilter{name: name, entries: append(entries, handshake...), serverName: serverName}, nil
-		}),
-	}
+	return filter.Of(func(name string, c *networkv3.Config) (filter.Network, error) {
+		if len(c.GetOnDownstreamData()) > 0 {
+			return nil, errors.New("on_downstream_data: not supported; use on_new_connection")
+		}
+		entries, err := compile("on_new_connection", c.GetOnNewConnection(), o)
+		if err != nil {
+			return nil, err
+		}
+		handshake, err := compile("on_downstream_tls_handshake", c.GetOnDownstreamTlsHandshake(), o)
+		if err != nil {
+			return nil, err
+		}
+		// %REQUESTED_SERVER_NAME%, or the attribute of expressions
+		serverName := slices.ContainsFunc(slices.Concat(c.GetOnNewConnection(), c.GetOnDownstreamTlsHandshake()), func(v *commonv3.FilterStateValue) bool {
+			return strings.Contains(strings.ToUpper(v.GetFormatString().GetTextFormatSource().GetInlineString()), "REQUESTED_SERVER_NAME")
+		})
+		return &networkFilter{name: name, entries: append(entries, handshake...), serverName: serverName}, nil
+	})
 }
 
 // addressKeys have a factory of their own in Envoy, which makes an address of the value; what is none is not set.

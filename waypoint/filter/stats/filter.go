@@ -24,22 +24,18 @@ import (
 
 // HTTP returns the compiler of the HTTP filter, which reports to mesh.
 func HTTP(mesh *metrics.Mesh) filter.Compiler[filter.HTTP] {
-	return filter.Compiler[filter.HTTP]{
-		New: filter.Of(func(name string, c *statsv1.PluginConfig) (filter.HTTP, error) {
-			chain, notes := mesh.Chain(c)
-			return &httpFilter{name: name, chain: chain, notes: notes, streams: streams{chain: chain}}, nil
-		}),
-	}
+	return filter.Of(func(name string, c *statsv1.PluginConfig) (filter.HTTP, error) {
+		chain, notes := mesh.Chain(c)
+		return &httpFilter{name: name, chain: chain, notes: notes, streams: streams{chain: chain}}, nil
+	})
 }
 
 // Network returns the compiler of the network filter, which reports to mesh.
 func Network(mesh *metrics.Mesh) filter.Compiler[filter.Network] {
-	return filter.Compiler[filter.Network]{
-		New: filter.Of(func(name string, c *statsv1.PluginConfig) (filter.Network, error) {
-			chain, notes := mesh.Chain(c)
-			return &networkFilter{name: name, chain: chain, notes: notes, sessions: map[sessionKey]*session{}}, nil
-		}),
-	}
+	return filter.Of(func(name string, c *statsv1.PluginConfig) (filter.Network, error) {
+		chain, notes := mesh.Chain(c)
+		return &networkFilter{name: name, chain: chain, notes: notes, sessions: map[sessionKey]*session{}}, nil
+	})
 }
 
 type httpFilter struct {
