@@ -19,18 +19,18 @@ func As[M proto.Message](config proto.Message) (M, error) {
 }
 
 // Of makes a filter's compiler from a function that takes the filter's own message.
-func Of[M proto.Message, F any](compile func(name string, c M) (F, error)) Compiler[F] {
+func Of[M proto.Message, F any](compile func(name Named, c M) (F, error)) Compiler[F] {
 	return Compiler[F]{New: func(name string, config proto.Message) (f F, _ error) {
 		c, err := As[M](config)
 		if err != nil {
 			return f, err
 		}
-		return compile(name, c)
+		return compile(Named(name), c)
 	}}
 }
 
 // Counting makes the compiler of a filter that has counters for each connection manager: stats is what their names begin with, such as "http.inbound.".
-func Counting[M proto.Message](compile func(stats, name string, c M) (HTTP, error)) Compiler[HTTP] {
+func Counting[M proto.Message](compile func(stats string, name Named, c M) (HTTP, error)) Compiler[HTTP] {
 	in := func(prefix, name string, config proto.Message) (HTTP, error) {
 		c, err := As[M](config)
 		if err != nil {
@@ -39,7 +39,7 @@ func Counting[M proto.Message](compile func(stats, name string, c M) (HTTP, erro
 		if prefix != "" {
 			prefix += "."
 		}
-		return compile("http."+prefix, name, c)
+		return compile("http."+prefix, Named(name), c)
 	}
 	return Compiler[HTTP]{New: func(name string, config proto.Message) (HTTP, error) { return in("", name, config) }, In: in}
 }

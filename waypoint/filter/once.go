@@ -7,3 +7,9 @@ type OnceOnly interface {
 	HTTP
 	OnceOnly()
 }
+
+// JustOnce makes the filter that embeds it [OnceOnly].
+type JustOnce struct{}
+
+// OnceOnly implements [OnceOnly].
+func (JustOnce) OnceOnly() {}

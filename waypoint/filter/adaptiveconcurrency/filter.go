@@ -26,22 +26,23 @@ import (
 
 // HTTP returns the compiler.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.Counting(func(base, name string, c *adaptivev3.AdaptiveConcurrency) (filter.HTTP, error) {
+	return filter.Counting(func(base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency) (filter.HTTP, error) {
 		return compile(base, name, c, stats)
 	})
 }
 
 type httpFilter struct {
-	name    string
+	filter.Named
+	filter.JustOnce
 	off     bool
 	status  int
 	limit   *gradient
 	blocked *metrics.Counter
 }
 
-func compile(base, name string, c *adaptivev3.AdaptiveConcurrency, stats *metrics.Stats) (filter.HTTP, error) {
+func compile(base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency, stats *metrics.Stats) (filter.HTTP, error) {
 	f := &httpFilter{
-		name: name, off: !consult.Enabled(c.GetEnabled()), status: http.StatusServiceUnavailable,
+		Named: name, off: !consult.Enabled(c.GetEnabled()), status: http.StatusServiceUnavailable,
 		blocked: stats.EnvoyCounter(base + "adaptive_concurrency.gradient_controller.rq_blocked"),
 	}
 	if s := int(c.GetConcurrencyLimitExceededStatus().GetCode()); s >= http.StatusBadRequest {
@@ -63,11 +64,6 @@ func compile(base, name string, c *adaptivev3.AdaptiveConcurrency, stats *metric
 	return f, nil
 }
 
-func (f *httpFilter) Name() string { return f.name }
-
-// OnceOnly implements [filter.OnceOnly].
-func (*httpFilter) OnceOnly() {}
-
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if f.off {
 		return filter.Continue
@@ -75,7 +71,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if !f.limit.enter(time.Now()) {
 		f.blocked.Inc()
 		return x.Reply(filter.Reply{Status: f.status, Body: "reached concurrency limit", Details: "reached_concurrency_limit", Cause: failures.RateLimited,
-			Why: "the service has as many requests as it can do at a time, by the filter " + f.name})
+			Why: "the service has as many requests as it can do at a time, by the filter " + f.Name()})
 	}
 	x.SetLocal(f, time.Now())
 	return filter.Continue

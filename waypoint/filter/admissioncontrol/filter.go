@@ -34,7 +34,7 @@ import (
 
 // HTTP returns the compiler.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.Counting(func(base, name string, c *admissionv3.AdmissionControl) (filter.HTTP, error) {
+	return filter.Counting(func(base string, name filter.Named, c *admissionv3.AdmissionControl) (filter.HTTP, error) {
 		return compile(base, name, c, stats)
 	})
 }
@@ -50,7 +50,8 @@ const (
 var goodGRPC = []uint32{0, 1, 2, 3, 5, 6, 7, 9, 11, 12, 16}
 
 type httpFilter struct {
-	name                        string
+	filter.Named
+	filter.JustOnce
 	off                         bool
 	http                        []*typev3.Int32Range // statuses that are successes; none: those below 500
 	grpc                        []uint32
@@ -61,10 +62,10 @@ type httpFilter struct {
 	rejected, succeeded, failed *metrics.Counter
 }
 
-func compile(base, name string, c *admissionv3.AdmissionControl, stats *metrics.Stats) (filter.HTTP, error) {
+func compile(base string, name filter.Named, c *admissionv3.AdmissionControl, stats *metrics.Stats) (filter.HTTP, error) {
 	base += "admission_control."
 	f := &httpFilter{
-		name: name, off: !consult.Enabled(c.GetEnabled()), http: c.GetSuccessCriteria().GetHttpCriteria().GetHttpSuccessStatus(),
+		Named: name, off: !consult.Enabled(c.GetEnabled()), http: c.GetSuccessCriteria().GetHttpCriteria().GetHttpSuccessStatus(),
 		grpc:       c.GetSuccessCriteria().GetGrpcCriteria().GetGrpcSuccessStatus(),
 		aggression: max(c.GetAggression().GetDefaultValue(), 1), threshold: defaultThreshold, most: defaultMost, rps: c.GetRpsThreshold().GetDefaultValue(),
 		history:  history{window: defaultWindow},
@@ -87,11 +88,6 @@ func compile(base, name string, c *admissionv3.AdmissionControl, stats *metrics.
 	return f, nil
 }
 
-func (f *httpFilter) Name() string { return f.name }
-
-// OnceOnly implements [filter.OnceOnly].
-func (*httpFilter) OnceOnly() {}
-
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if f.off {
 		return filter.Continue
@@ -99,7 +95,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if p := f.probability(f.history.counts(time.Now())); p > 0 && rand.Float64() < p {
 		f.rejected.Inc()
 		return x.Reply(filter.Reply{Status: http.StatusServiceUnavailable, Details: "denied_by_admission_control", Cause: failures.Dropped,
-			Why: "too many of its requests fail, and the filter " + f.name + " refuses a part of them"})
+			Why: "too many of its requests fail, and the filter " + f.Name() + " refuses a part of them"})
 	}
 	x.SetLocal(f, true)
 	return filter.Continue

@@ -30,7 +30,7 @@ import (
 
 // HTTP returns the compiler.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	out := filter.Counting(func(base, name string, c *keyv3.ApiKeyAuth) (filter.HTTP, error) {
+	out := filter.Counting(func(base string, name filter.Named, c *keyv3.ApiKeyAuth) (filter.HTTP, error) {
 		s, err := compile(c.GetCredentials(), c.GetKeySources(), c.GetForwarding())
 		counter := func(what string) *metrics.Counter { return stats.EnvoyCounter(base + "api_key_auth." + what) }
 		return &httpFilter{name, s, counter("allowed"), counter("unauthorized"), counter("forbidden")}, err
@@ -74,16 +74,14 @@ func compile(credentials []*keyv3.Credential, places []*keyv3.KeySource, forward
 }
 
 type httpFilter struct {
-	name                             string
+	filter.Named
 	settings                         *settings
 	allowed, unauthorized, forbidden *metrics.Counter
 }
 
-func (f *httpFilter) Name() string { return f.name }
-
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	s := *f.settings
-	if here, ok := x.PerRoute(f.name).(*settings); ok {
+	if here, ok := x.PerRoute(f.Name()).(*settings); ok {
 		if s.only = here.only; here.clients != nil {
 			s.clients = here.clients
 		}

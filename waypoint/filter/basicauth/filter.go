@@ -33,13 +33,13 @@ import (
 
 // HTTP returns the compiler. Counters go to stats.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	out := filter.Of(func(name string, c *basicv3.BasicAuth) (filter.HTTP, error) {
+	out := filter.Of(func(name filter.Named, c *basicv3.BasicAuth) (filter.HTTP, error) {
 		if c.GetAllowMissing() && !c.GetEmitDynamicMetadata() {
 			return nil, errors.New("allow_missing: it needs emit_dynamic_metadata")
 		}
 		list, err := newUsers(c.GetUsers(), c.GetRealm())
 		return &httpFilter{
-			name: name, forward: strings.ToLower(c.GetForwardUsernameHeader()), from: cmp.Or(strings.ToLower(c.GetAuthenticationHeader()), "authorization"),
+			Named: name, forward: strings.ToLower(c.GetForwardUsernameHeader()), from: cmp.Or(strings.ToLower(c.GetAuthenticationHeader()), "authorization"),
 			allowMissing: c.GetAllowMissing(), emit: c.GetEmitDynamicMetadata(), list: list,
 			allowed: stats.Counter("http.basic_auth.allowed"), denied: stats.Counter("http.basic_auth.denied"),
 		}, err
@@ -83,7 +83,7 @@ func newUsers(source *corev3.DataSource, realm string) (*users, error) {
 }
 
 type httpFilter struct {
-	name            string
+	filter.Named
 	forward, from   string // headers
 	allowMissing    bool
 	emit            bool
@@ -91,11 +91,9 @@ type httpFilter struct {
 	allowed, denied *metrics.Counter
 }
 
-func (f *httpFilter) Name() string { return f.name }
-
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	list := f.list
-	if own, ok := x.PerRoute(f.name).(*users); ok {
+	if own, ok := x.PerRoute(f.Name()).(*users); ok {
 		list = &users{own.hashes, cmp.Or(own.realm, f.list.realm)}
 	}
 	credentials, there := x.Request.Joined(f.from) // of two lines the endpoint might believe the other one
@@ -121,7 +119,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		x.Request.Fields.SetName(f.forward, name)
 	}
 	if f.emit {
-		x.Metadata.SetString(f.name, "username", name)
+		x.Metadata.SetString(f.Name(), "username", name)
 	}
 	f.allowed.Inc()
 	return filter.Continue

@@ -24,17 +24,15 @@ import (
 
 // HTTP returns the compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
-	return filter.Of(func(name string, c *limitv3.BodySizeLimit) (filter.HTTP, error) {
-		return &httpFilter{name: name, most: c.GetMaxRequestBytes().GetValue()}, nil
+	return filter.Of(func(name filter.Named, c *limitv3.BodySizeLimit) (filter.HTTP, error) {
+		return &httpFilter{Named: name, most: c.GetMaxRequestBytes().GetValue()}, nil
 	})
 }
 
 type httpFilter struct {
-	name string
+	filter.Named
 	most uint64
 }
-
-func (f *httpFilter) Name() string { return f.name }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if !x.HasBody() || x.Request.Upgrade != "" || x.Request.Method == http.MethodConnect {
@@ -50,7 +48,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 }
 
 func (f *httpFilter) tooLong(text string) filter.Reply {
-	r := consult.TooLong(fmt.Sprintf("its body is longer than the %d bytes that the filter %s allows", f.most, f.name))
+	r := consult.TooLong(fmt.Sprintf("its body is longer than the %d bytes that the filter %s allows", f.most, f.Name()))
 	r.Body = text
 	return r
 }

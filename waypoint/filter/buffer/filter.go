@@ -31,8 +31,8 @@ const off limit = -1
 
 // HTTP returns the compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
-	out := filter.Of(func(name string, c *bufferv3.Buffer) (filter.HTTP, error) {
-		return &httpFilter{name: name, most: limitOf(c)}, nil
+	out := filter.Of(func(name filter.Named, c *bufferv3.Buffer) (filter.HTTP, error) {
+		return &httpFilter{Named: name, most: limitOf(c)}, nil
 	})
 	return filter.WithRoutes(out, func(c *bufferv3.BufferPerRoute) (any, error) {
 		if c.GetDisabled() {
@@ -45,17 +45,15 @@ func HTTP() filter.Compiler[filter.HTTP] {
 func limitOf(c *bufferv3.Buffer) limit { return limit(c.GetMaxRequestBytes().GetValue()) }
 
 type httpFilter struct {
-	name string
+	filter.Named
 	most limit
 }
-
-func (f *httpFilter) Name() string { return f.name }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if !x.HasBody() || x.Request.Upgrade != "" || x.Request.Method == http.MethodConnect {
 		return filter.Continue
 	}
-	most := filter.At(x, f.name, f.most)
+	most := filter.At(x, f.Name(), f.most)
 	if most == off {
 		return filter.Continue
 	}

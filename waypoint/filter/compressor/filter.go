@@ -44,17 +44,17 @@ type Options struct {
 
 // HTTP returns the compiler.
 func HTTP(o Options) filter.Compiler[filter.HTTP] {
-	out := filter.Counting(func(base, name string, c *compressorv3.Compressor) (filter.HTTP, error) {
+	out := filter.Counting(func(base string, name filter.Named, c *compressorv3.Compressor) (filter.HTTP, error) {
 		return compile(base, name, c, o)
 	})
 	return filter.WithRoutes(out, func(c *compressorv3.CompressorPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
 type httpFilter struct {
-	name   string
-	notes  []string
-	coding *coding // nil: the library is not there
-	first  bool    // choose_first
+	filter.Named
+	filter.Noted
+	coding *coding
+	first  bool // choose_first
 
 	request, response direction
 	count             counters // of answers
@@ -82,10 +82,10 @@ var defaultTypes = []string{
 	"application/json", "image/svg+xml", "text/xml", "application/xhtml+xml",
 }
 
-func compile(base, name string, c *compressorv3.Compressor, o Options) (filter.HTTP, error) {
+func compile(base string, name filter.Named, c *compressorv3.Compressor, o Options) (filter.HTTP, error) {
 	r := c.GetResponseDirectionConfig()
 	f := &httpFilter{
-		name: name, first: c.GetChooseFirst(),
+		Named: name, first: c.GetChooseFirst(),
 		disableOnEtag: r.GetDisableOnEtagHeader(), weakenEtag: r.GetWeakenEtagOnCompress(), removeAccept: r.GetRemoveAcceptEncodingHeader(),
 		tellStatus: r.GetStatusHeaderEnabled(), codes: r.GetUncompressibleResponseCodes(),
 	}
@@ -101,10 +101,9 @@ func compile(base, name string, c *compressorv3.Compressor, o Options) (filter.H
 		return nil, fmt.Errorf("compressor_library.typed_config: %w", err)
 	}
 	if f.coding == nil {
-		f.notes = append(f.notes, "compressor_library: this program has no such library; nothing is compressed")
-		return f, nil
+		return &filter.Inert{Named: name, Noted: []string{"compressor_library: this program has no such library; nothing is compressed"}}, nil
 	}
-	f.notes = f.coding.notes
+	f.Noted = f.coding.notes
 	base += "compressor." + c.GetCompressorLibrary().GetName() + "." + f.coding.stats + "."
 	f.count = newCounters(o.Stats, base)
 	answers := base
@@ -169,13 +168,11 @@ func (d *direction) hasType(h *header.Fields) bool {
 
 // perRoute is a CompressorPerRoute. A nil field is the filter's own.
 type perRoute struct {
+	filter.Noted
 	answers      *bool // whether they are compressed
 	removeAccept *bool
 	coding       *coding
-	notes        []string
 }
-
-func (r *perRoute) Notes() []string { return r.notes }
 
 func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
 	r := &perRoute{}
@@ -196,25 +193,19 @@ func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
 			}
 			if r.coding == nil {
 				r.answers = proto.Bool(false)
-				r.notes = append(r.notes, "overrides.compressor_library: this program has no such library; nothing is compressed")
+				r.Noted = append(r.Noted, "overrides.compressor_library: this program has no such library; nothing is compressed")
 			}
 		}
 	}
 	return r, nil
 }
 
-func (f *httpFilter) Name() string    { return f.name }
-func (f *httpFilter) Notes() []string { return f.notes }
-
 // Request compresses the request, and notes what the client takes.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	if f.coding == nil {
-		return filter.Continue
-	}
 	h := &x.Request.Fields
 	m := member{filter: f, coding: f.coding, answers: f.response.enabled}
 	remove := f.removeAccept
-	if r, ok := x.PerRoute(f.name).(*perRoute); ok {
+	if r, ok := x.PerRoute(f.Name()).(*perRoute); ok {
 		if r.answers != nil {
 			m.answers = *r.answers
 		}

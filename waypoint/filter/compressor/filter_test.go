@@ -49,7 +49,9 @@ func answer(t testing.TB, chain []filter.HTTP, accept string, length int, header
 	}
 	LifeOf(x).Body = []byte("some")
 	for i := len(chain) - 1; i >= 0; i-- {
-		chain[i].(filter.Responder).Response(x)
+		if r, ok := chain[i].(filter.Responder); ok {
+			r.Response(x)
+		}
 	}
 	return x, h
 }

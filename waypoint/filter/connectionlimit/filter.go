@@ -27,16 +27,16 @@ import (
 
 // Network returns the compiler.
 func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
-	return filter.Of(func(name string, c *limitv3.ConnectionLimit) (filter.Network, error) {
+	return filter.Of(func(name filter.Named, c *limitv3.ConnectionLimit) (filter.Network, error) {
 		return &networkFilter{
-			name: name, most: c.GetMaxConnections().GetValue(), delay: c.GetDelay().AsDuration(), off: !consult.Enabled(c.GetRuntimeEnabled()),
+			Named: name, most: c.GetMaxConnections().GetValue(), delay: c.GetDelay().AsDuration(), off: !consult.Enabled(c.GetRuntimeEnabled()),
 			limited: stats.EnvoyCounter("connection_limit." + c.GetStatPrefix() + ".limited_connections"), open: map[uint64]bool{},
 		}, nil
 	})
 }
 
 type networkFilter struct {
-	name    string
+	filter.Named
 	most    uint64
 	delay   time.Duration
 	off     bool
@@ -45,8 +45,6 @@ type networkFilter struct {
 	mu   sync.Mutex
 	open map[uint64]bool // connections, by their numbers
 }
-
-func (f *networkFilter) Name() string { return f.name }
 
 // SessionsOnly implements [filter.SessionFilter].
 func (f *networkFilter) SessionsOnly() {}
@@ -64,7 +62,7 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	}
 	f.limited.Inc()
 	return &filter.Denial{Details: "over_connection_limit", Delay: f.delay, Cause: failures.RateLimited,
-		Why: fmt.Sprintf("%d connections are open, and the filter %s allows no more", f.most, f.name)}
+		Why: fmt.Sprintf("%d connections are open, and the filter %s allows no more", f.most, f.Name())}
 }
 
 // Report hears of the session's end.

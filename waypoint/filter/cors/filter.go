@@ -36,8 +36,8 @@ import (
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] { return compiler(stats, rand.Uint64N) }
 
 func compiler(stats *metrics.Stats, draw func(n uint64) uint64) filter.Compiler[filter.HTTP] {
-	out := filter.Of(func(name string, _ *corsv3.Cors) (filter.HTTP, error) {
-		return &httpFilter{name: name, draw: draw,
+	out := filter.Of(func(name filter.Named, _ *corsv3.Cors) (filter.HTTP, error) {
+		return &httpFilter{Named: name, draw: draw,
 			valid: stats.Counter("http.cors.origin_valid"), invalid: stats.Counter("http.cors.origin_invalid")}, nil
 	})
 	return filter.WithRoutes(out, compile)
@@ -45,6 +45,7 @@ func compiler(stats *metrics.Stats, draw func(n uint64) uint64) filter.Compiler[
 
 // policy is a compiled CorsPolicy.
 type policy struct {
+	filter.Noted
 	origins          route.Names
 	methods, headers string // "*" echoes what is asked for
 	expose, maxAge   string
@@ -53,10 +54,7 @@ type policy struct {
 	// forward sends preflights of origins that are not allowed on to the backend.
 	forward         bool
 	enabled, shadow consult.Share
-	notes           []string
 }
-
-func (p *policy) Notes() []string { return p.notes }
 
 func compile(c *corsv3.CorsPolicy) (*policy, error) {
 	p := &policy{
@@ -74,7 +72,7 @@ func compile(c *corsv3.CorsPolicy) (*policy, error) {
 
 func (p *policy) share(field string, f *corev3.RuntimeFractionalPercent, otherwise consult.Share) consult.Share {
 	if f.GetRuntimeKey() != "" {
-		p.notes = append(p.notes, field+".runtime_key: there is no runtime; default_value counts")
+		p.Noted = append(p.Noted, field+".runtime_key: there is no runtime; default_value counts")
 	}
 	return consult.NewShare(f, otherwise)
 }
@@ -83,7 +81,7 @@ func (p *policy) share(field string, f *corev3.RuntimeFractionalPercent, otherwi
 func (p *policy) allows(o string) bool { return p.origins.Match("*") || p.origins.Match(o) }
 
 type httpFilter struct {
-	name           string
+	filter.Named
 	draw           func(n uint64) uint64
 	valid, invalid *metrics.Counter
 }
@@ -94,11 +92,9 @@ type allowed struct {
 	origin string
 }
 
-func (f *httpFilter) Name() string { return f.name }
-
 // Request answers preflights.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	p, ok := x.PerRoute(f.name).(*policy)
+	p, ok := x.PerRoute(f.Name()).(*policy)
 	if !ok {
 		return filter.Continue
 	}

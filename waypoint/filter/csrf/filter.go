@@ -27,7 +27,7 @@ import (
 
 // HTTP returns the compiler.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	out := filter.Counting(func(base, name string, c *csrfv3.CsrfPolicy) (filter.HTTP, error) {
+	out := filter.Counting(func(base string, name filter.Named, c *csrfv3.CsrfPolicy) (filter.HTTP, error) {
 		p, err := compile(c)
 		counter := func(what string) *metrics.Counter { return stats.EnvoyCounter(base + "csrf." + what) }
 		return &httpFilter{name, p, counter("missing_source_origin"), counter("request_invalid"), counter("request_valid")}, err
@@ -50,12 +50,10 @@ func compile(c *csrfv3.CsrfPolicy) (*policy, error) {
 }
 
 type httpFilter struct {
-	name                    string
+	filter.Named
 	policy                  *policy
 	missing, invalid, valid *metrics.Counter
 }
-
-func (f *httpFilter) Name() string { return f.name }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	switch x.Request.Method {
@@ -63,7 +61,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	default:
 		return filter.Continue
 	}
-	p := filter.At(x, f.name, f.policy)
+	p := filter.At(x, f.Name(), f.policy)
 	enforced := p.enabled.Hits()
 	if !enforced && !p.shadow.Hits() {
 		return filter.Continue

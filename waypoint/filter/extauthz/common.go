@@ -22,7 +22,7 @@ import (
 // common is what the filters for requests and for connections have in common.
 type common struct {
 	Options
-	name     string
+	filter.Named
 	when     *route.MetadataMatch // filter_enabled_metadata; nil: always
 	failOpen bool
 	shadow   bool // shadow_mode: everybody passes
@@ -45,7 +45,7 @@ type configuration interface {
 	GetBootstrapMetadataLabelsKey() string
 }
 
-func newCommon(name string, c configuration, o Options) (f *common, err error) {
+func newCommon(name filter.Named, c configuration, o Options) (f *common, err error) {
 	if c.GetBootstrapMetadataLabelsKey() != "" {
 		return nil, errors.New("bootstrap_metadata_labels_key: not supported; the service would decide without the labels")
 	}
@@ -53,7 +53,7 @@ func newCommon(name string, c configuration, o Options) (f *common, err error) {
 		o.Denials = rbac.NewDenials(nil)
 	}
 	f = &common{
-		Options: o, name: name, failOpen: c.GetFailureModeAllow(), shadow: c.GetShadowMode(),
+		Options: o, Named: name, failOpen: c.GetFailureModeAllow(), shadow: c.GetShadowMode(),
 		certificate: c.GetIncludePeerCertificate(), tls: c.GetIncludeTlsSession(), metadata: c.GetMetadataContextNamespaces(),
 	}
 	if m := c.GetFilterEnabledMetadata(); m != nil {
@@ -61,8 +61,6 @@ func newCommon(name string, c configuration, o Options) (f *common, err error) {
 	}
 	return f, wrap("filter_enabled_metadata", err)
 }
-
-func (f *common) Name() string { return f.name }
 
 // note takes the outcome of a question, for the log.
 func (f *common) note(cluster string, err error) {
@@ -88,7 +86,7 @@ func (f *common) verdict(policy string, allowed, dryRun bool) *rbac.Verdict {
 	if found, ok := f.verdicts.Load(k); ok {
 		return found.(*rbac.Verdict)
 	}
-	v := telemetry.Verdict{Policy: cmp.Or(policy, f.name), Action: "CUSTOM", Allowed: allowed}
+	v := telemetry.Verdict{Policy: cmp.Or(policy, f.Name()), Action: "CUSTOM", Allowed: allowed}
 	if s, ok := authz.ParseSource(policy); ok {
 		v.Policy, v.Rule = s.Namespace+"/"+s.Name, strconv.Itoa(s.Rule)
 	}

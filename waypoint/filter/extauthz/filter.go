@@ -65,7 +65,9 @@ type Options struct {
 
 // HTTP returns the compiler of the HTTP filter.
 func HTTP(o Options) filter.Compiler[filter.HTTP] {
-	out := filter.Counting(func(base, name string, c *authzv3.ExtAuthz) (filter.HTTP, error) { return compile(base, name, c, o) })
+	out := filter.Counting(func(base string, name filter.Named, c *authzv3.ExtAuthz) (filter.HTTP, error) {
+		return compile(base, name, c, o)
+	})
 	return filter.WithRoutes(out, func(c *authzv3.ExtAuthzPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
@@ -82,7 +84,7 @@ func newBodySettings(c *authzv3.BufferSettings) bodySettings {
 
 type httpFilter struct {
 	*common
-	notes   []string
+	filter.Noted
 	service service
 	body    bodySettings
 
@@ -102,7 +104,7 @@ type httpFilter struct {
 	count counters
 }
 
-func compile(base, name string, c *authzv3.ExtAuthz, o Options) (*httpFilter, error) {
+func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o Options) (*httpFilter, error) {
 	if v := c.GetTransportApiVersion(); v != corev3.ApiVersion_V3 && c.GetGrpcService() != nil {
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}
@@ -126,7 +128,7 @@ func compile(base, name string, c *authzv3.ExtAuthz, o Options) (*httpFilter, er
 	if f.rules, err = consult.NewRules(c.GetDecoderHeaderMutationRules()); err != nil {
 		return nil, wrap("decoder_header_mutation_rules", err)
 	}
-	if f.service, f.notes, err = newService(c.GetGrpcService(), c.GetHttpService(), o); err == nil && f.service == nil {
+	if f.service, f.Noted, err = newService(c.GetGrpcService(), c.GetHttpService(), o); err == nil && f.service == nil {
 		err = errors.New("there is no service to ask: grpc_service or http_service must be set")
 	}
 	return f, err
@@ -134,15 +136,13 @@ func compile(base, name string, c *authzv3.ExtAuthz, o Options) (*httpFilter, er
 
 // perRoute is an ExtAuthzPerRoute.
 type perRoute struct {
+	filter.Noted
 	disabled   bool
 	extensions map[string]string
 	noBody     bool
 	body       *bodySettings // nil: the filter's
 	service    service       // nil: the filter's
-	notes      []string
 }
-
-func (r *perRoute) Notes() []string { return r.notes }
 
 func compileRoute(c *authzv3.ExtAuthzPerRoute, o Options) (any, error) {
 	s := c.GetCheckSettings()
@@ -155,7 +155,7 @@ func compileRoute(c *authzv3.ExtAuthzPerRoute, o Options) (any, error) {
 		r.body = &settings
 	}
 	var err error
-	r.service, r.notes, err = newService(s.GetGrpcService(), s.GetHttpService(), o)
+	r.service, r.Noted, err = newService(s.GetGrpcService(), s.GetHttpService(), o)
 	return r, wrap("check_settings", err)
 }
 
@@ -203,8 +203,6 @@ func wrap(field string, err error) error {
 	}
 	return fmt.Errorf("%s.%w", field, err)
 }
-
-func (f *httpFilter) Notes() []string { return f.notes }
 
 // counters count under Envoy's names: of the connection manager, and by the cluster that the request would go to.
 type counters struct {

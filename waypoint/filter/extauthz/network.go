@@ -22,7 +22,7 @@ import (
 // connection is not asked about again. One that a policy concerns only since the configuration has changed is closed instead, so that its
 // client comes again and is asked about.
 func Network(o Options) filter.Compiler[filter.Network] {
-	return filter.Of(func(name string, c *networkv3.ExtAuthz) (filter.Network, error) { return newNetwork(name, c, o) })
+	return filter.Of(func(name filter.Named, c *networkv3.ExtAuthz) (filter.Network, error) { return newNetwork(name, c, o) })
 }
 
 type networkFilter struct {
@@ -31,7 +31,7 @@ type networkFilter struct {
 	prefix  string
 }
 
-func newNetwork(name string, c *networkv3.ExtAuthz, o Options) (_ filter.Network, err error) {
+func newNetwork(name filter.Named, c *networkv3.ExtAuthz, o Options) (_ filter.Network, err error) {
 	if v := c.GetTransportApiVersion(); v != corev3.ApiVersion_V3 {
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}

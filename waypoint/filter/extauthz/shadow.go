@@ -42,5 +42,5 @@ func (f *httpFilter) foresee(x *filter.Exchange, a *answer, to string) filter.Ac
 
 func (f *httpFilter) leave(x *filter.Exchange, d shadowDecision) {
 	text, _ := json.Marshal(d) // text and numbers: it does not fail
-	x.State.Set(f.name+".shadow", string(text), filter.NotShared)
+	x.State.Set(f.Name()+".shadow", string(text), filter.NotShared)
 }

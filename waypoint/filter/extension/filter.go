@@ -32,7 +32,7 @@ func New(name, called string, e extend.Extension, config []byte, log *slog.Logge
 	if err != nil {
 		return nil, err
 	}
-	base := plugin{name: name, called: called, log: log.With("extension", called)}
+	base := plugin{Named: filter.Named(name), called: called, log: log.With("extension", called)}
 	switch {
 	case in.Middleware != nil:
 		m := &middleware{plugin: base, routines: make(routines, maxResting)}
@@ -46,11 +46,10 @@ func New(name, called string, e extend.Extension, config []byte, log *slog.Logge
 }
 
 type plugin struct {
-	name, called string
-	log          *slog.Logger
+	filter.Named
+	called string
+	log    *slog.Logger
 }
-
-func (p *plugin) Name() string { return p.name }
 
 // seen is a request as the extension sees it.
 func (p *plugin) seen(x *filter.Exchange) *extend.Request {

@@ -77,7 +77,7 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	if o.CEL == nil {
 		o.CEL = cel.NewEnv(nil)
 	}
-	out := filter.Counting(func(base, name string, c *extprocv3.ExternalProcessor) (filter.HTTP, error) {
+	out := filter.Counting(func(base string, name filter.Named, c *extprocv3.ExternalProcessor) (filter.HTTP, error) {
 		return compile(base, name, c, o)
 	})
 	return filter.WithRoutes(out, func(c *extprocv3.ExtProcPerRoute) (any, error) { return compileRoute(c, o) })
@@ -97,8 +97,8 @@ type settings struct {
 type httpFilter struct {
 	Options
 	settings
-	name  string
-	notes []string
+	filter.Named
+	filter.Noted
 
 	timeout, longest time.Duration // message_timeout, max_message_timeout
 	deferred         time.Duration // deferred_close_timeout
@@ -117,9 +117,9 @@ type httpFilter struct {
 	count func(what string)
 }
 
-func compile(base, name string, c *extprocv3.ExternalProcessor, o Options) (*httpFilter, error) {
+func compile(base string, name filter.Named, c *extprocv3.ExternalProcessor, o Options) (*httpFilter, error) {
 	f := &httpFilter{
-		Options: o, name: name, longest: c.GetMaxMessageTimeout().AsDuration(),
+		Options: o, Named: name, longest: c.GetMaxMessageTimeout().AsDuration(),
 		errorStatus: http.StatusInternalServerError, early: c.GetSendBodyWithoutWaitingForHeaderResponse(), observes: c.GetObservabilityMode(),
 		noReplies: c.GetDisableImmediateResponse(), keepLength: c.GetAllowContentLengthHeader(), overrides: c.GetAllowModeOverride(),
 		rerouting: c.GetRouteCacheAction(),
@@ -191,7 +191,7 @@ func (f *httpFilter) compileRest(base string, c *extprocv3.ExternalProcessor) (e
 	if f.withheld, err = route.CompileNames(forward.GetDisallowedHeaders()); err != nil {
 		return fmt.Errorf("forward_rules.disallowed_headers.%w", err)
 	}
-	if f.attributes, f.notes, err = newAttributes(f.CEL, c.GetRequestAttributes(), c.GetResponseAttributes()); err != nil {
+	if f.attributes, f.Noted, err = newAttributes(f.CEL, c.GetRequestAttributes(), c.GetResponseAttributes()); err != nil {
 		return err
 	}
 	base += "ext_proc."
@@ -233,7 +233,7 @@ func compileRoute(c *extprocv3.ExtProcPerRoute, o Options) (_ any, err error) {
 
 // of returns what holds for a request; nil: its route has switched the filter off.
 func (f *httpFilter) of(x *filter.Exchange) *settings {
-	nearest, ok := x.PerRoute(f.name).(*perRoute)
+	nearest, ok := x.PerRoute(f.Name()).(*perRoute)
 	switch {
 	case !ok:
 		return &f.settings
@@ -242,7 +242,7 @@ func (f *httpFilter) of(x *filter.Exchange) *settings {
 	}
 	s := f.settings
 	var initial [][]string
-	for _, c := range route.ConfigsOf(x, f.name) { // as in Envoy, a route overrules only what it names of what its virtual host says
+	for _, c := range route.ConfigsOf(x, f.Name()) { // as in Envoy, a route overrules only what it names of what its virtual host says
 		switch r, ok := c.(*perRoute); {
 		case !ok:
 		case r.disabled:
@@ -280,9 +280,6 @@ func (r *perRoute) overrule(s *settings) {
 		}
 	}
 }
-
-func (f *httpFilter) Name() string    { return f.name }
-func (f *httpFilter) Notes() []string { return f.notes }
 
 // Request shows the service the request.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {

@@ -43,13 +43,13 @@ import (
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] { return compiler(stats, rand.Uint64N) }
 
 func compiler(stats *metrics.Stats, draw func(n uint64) uint64) filter.Compiler[filter.HTTP] {
-	out := filter.Of(func(name string, c *faultv3.HTTPFault) (filter.HTTP, error) {
+	out := filter.Of(func(name filter.Named, c *faultv3.HTTPFault) (filter.HTTP, error) {
 		s, err := compile(c)
 		if err != nil {
 			return nil, err
 		}
 		return &httpFilter{
-			name: name, settings: s, draw: draw,
+			Named: name, settings: s, draw: draw,
 			delays: stats.Counter("http.fault.delays_injected"), aborts: stats.Counter("http.fault.aborts_injected"),
 			overflows: stats.Counter("http.fault.faults_overflow"), shown: stats.Gauge("http.fault.active_faults"),
 		}, nil
@@ -59,15 +59,13 @@ func compiler(stats *metrics.Stats, draw func(n uint64) uint64) filter.Compiler[
 
 // settings are one configuration.
 type settings struct {
+	filter.Noted
 	delay     *delay // nil: none
 	abort     *abort
 	nodes     []string // x-envoy-downstream-service-node must be one of these, unless there are none
 	maxActive int64    // -1: no limit, which is Envoy's default
 	metadata  *structpb.Struct
-	notes     []string
 }
-
-func (s *settings) Notes() []string { return s.notes }
 
 type delay struct {
 	fixed    time.Duration
@@ -102,7 +100,7 @@ func compile(c *faultv3.HTTPFault) (*settings, error) {
 		return nil, fmt.Errorf("abort.%w", err)
 	}
 	if c.GetResponseRateLimit() != nil {
-		s.notes = append(s.notes, "response_rate_limit: not supported; answers are not slowed down")
+		s.Noted = append(s.Noted, "response_rate_limit: not supported; answers are not slowed down")
 	}
 	for _, key := range []struct{ field, value string }{
 		{"delay_percent_runtime", c.GetDelayPercentRuntime()}, {"abort_percent_runtime", c.GetAbortPercentRuntime()},
@@ -110,7 +108,7 @@ func compile(c *faultv3.HTTPFault) (*settings, error) {
 		{"abort_grpc_status_runtime", c.GetAbortGrpcStatusRuntime()}, {"max_active_faults_runtime", c.GetMaxActiveFaultsRuntime()},
 	} {
 		if key.value != "" {
-			s.notes = append(s.notes, key.field+": there is no runtime")
+			s.Noted = append(s.Noted, key.field+": there is no runtime")
 		}
 	}
 	return s, nil
@@ -216,23 +214,18 @@ func (a *abort) reply(x *filter.Exchange, draw func(uint64) uint64) (r filter.Re
 }
 
 type httpFilter struct {
-	name                      string
-	settings                  *settings
+	filter.Named
+	filter.JustOnce
+	*settings
 	draw                      func(n uint64) uint64
 	active                    atomic.Int64 // requests of this filter with a fault, until they are over
 	delays, aborts, overflows *metrics.Counter
 	shown                     *metrics.Gauge
 }
 
-func (f *httpFilter) Name() string    { return f.name }
-func (f *httpFilter) Notes() []string { return f.settings.notes }
-
-// OnceOnly implements [filter.OnceOnly].
-func (*httpFilter) OnceOnly() {}
-
 // Request delays, then aborts.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	s := filter.At(x, f.name, f.settings)
+	s := filter.At(x, f.Name(), f.settings)
 	if s.delay == nil && s.abort == nil {
 		return filter.Continue
 	}
@@ -264,7 +257,7 @@ func (f *httpFilter) inject(x *filter.Exchange, s *settings, flag telemetry.Flag
 	count.Inc()
 	x.Record.Flags.Set(flag)
 	if s.metadata != nil {
-		x.Metadata.Merge(f.name, s.metadata)
+		x.Metadata.Merge(f.Name(), s.metadata)
 	}
 	if x.Local(f) == nil {
 		x.SetLocal(f, true)

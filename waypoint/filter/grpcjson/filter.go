@@ -42,9 +42,9 @@ const maxMessage = 4 << 20
 
 // HTTP returns the compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
-	out := filter.Of(func(name string, c *transcoderv3.GrpcJsonTranscoder) (filter.HTTP, error) {
+	out := filter.Of(func(name filter.Named, c *transcoderv3.GrpcJsonTranscoder) (filter.HTTP, error) {
 		t, err := compile(c)
-		return &httpFilter{name: name, transcoder: t}, err
+		return &httpFilter{Named: name, transcoder: t}, err
 	})
 	return filter.WithRoutes(out, compile)
 }
@@ -89,11 +89,9 @@ func (t *transcoder) Notes() []string {
 }
 
 type httpFilter struct {
-	name string
 	*transcoder
+	filter.Named
 }
-
-func (f *httpFilter) Name() string { return f.name }
 
 // call is a request that means a method. It keeps its transcoder, since the method's path may lead to a route with another one.
 type call struct {
@@ -103,7 +101,7 @@ type call struct {
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	t := filter.At(x, f.name, f.transcoder)
+	t := filter.At(x, f.Name(), f.transcoder)
 	if len(t.options.GetServices()) == 0 || x.Request.Path == "" || x.Request.Upgrade != "" || message.IsGRPC(x.Request.Fields.Value(header.ContentType)) {
 		return filter.Continue
 	}

@@ -27,8 +27,8 @@ import (
 
 // HTTP returns the compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
-	return filter.Of(func(name string, c *grpcstatsv3.FilterConfig) (filter.HTTP, error) {
-		f := &httpFilter{name: name}
+	return filter.Of(func(name filter.Named, c *grpcstatsv3.FilterConfig) (filter.HTTP, error) {
+		f := &httpFilter{Named: name}
 		for _, field := range []struct {
 			name  string
 			isSet bool
@@ -39,26 +39,20 @@ func HTTP() filter.Compiler[filter.HTTP] {
 			{"replace_dots_in_grpc_service_name", c.GetReplaceDotsInGrpcServiceName()},
 		} {
 			if field.isSet {
-				f.notes = append(f.notes, field.name+": there are no counters per gRPC method")
+				f.Noted = append(f.Noted, field.name+": there are no counters per gRPC method")
 			}
 		}
 		if !c.GetEmitFilterState() {
-			return idle{f}, nil
+			return &filter.Inert{Named: name, Noted: f.Noted}, nil // its counts would go nowhere, so it does not see bodies
 		}
 		return f, nil
 	})
 }
 
-// idle is the filter when its counts would go nowhere. It does not see bodies.
-type idle struct{ of *httpFilter }
-
-func (f idle) Name() string                           { return f.of.name }
-func (f idle) Notes() []string                        { return f.of.notes }
-func (f idle) Request(*filter.Exchange) filter.Action { return filter.Continue }
-
 type httpFilter struct {
-	name  string
-	notes []string
+	filter.Named
+	filter.Noted
+	filter.JustOnce
 }
 
 // counter is the state of one request. The two directions belong to a goroutine each.
@@ -72,12 +66,6 @@ var counters = sync.Pool{New: func() any {
 	c.request.begun, c.response.begun = &c.messages.Requests, &c.messages.Responses
 	return c
 }}
-
-func (f *httpFilter) Name() string    { return f.name }
-func (f *httpFilter) Notes() []string { return f.notes }
-
-// OnceOnly implements [filter.OnceOnly].
-func (*httpFilter) OnceOnly() {}
 
 // Request begins to count if the request is gRPC: its messages, and with Response those of the answer.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {

@@ -9,7 +9,7 @@ import (
 
 // The counter of one request begins the next one at nothing, in the middle of a message or not.
 func TestCounterIsClean(t *testing.T) {
-	f := &httpFilter{name: "stats"}
+	f := &httpFilter{Named: "stats"}
 	x := New("POST", "/s/m", "content-type: application/grpc")
 	f.Request(x)
 	c := x.Local(f).(*counter)

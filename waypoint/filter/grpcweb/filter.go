@@ -28,7 +28,7 @@ import (
 
 // HTTP returns the compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
-	return filter.Of(func(name string, _ *grpcwebv3.GrpcWeb) (filter.HTTP, error) { return &httpFilter{name}, nil })
+	return filter.Of(func(name filter.Named, _ *grpcwebv3.GrpcWeb) (filter.HTTP, error) { return &httpFilter{name}, nil })
 }
 
 const (
@@ -47,9 +47,7 @@ func form(contentType string) (web, text bool) {
 	return false, false
 }
 
-type httpFilter struct{ name string }
-
-func (f *httpFilter) Name() string { return f.name }
+type httpFilter struct{ filter.Named }
 
 // answer is how the client wants the answer to its request.
 type answer struct{ text bool }

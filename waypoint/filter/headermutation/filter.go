@@ -42,9 +42,9 @@ import (
 func HTTP(o format.Options) filter.Compiler[filter.HTTP] {
 	o.OmitEmpty = true // as in Envoy
 	o.Report = nil     // an identity that is silently empty is worse than a chain that is refused
-	out := filter.Of(func(name string, c *mutationv3.HeaderMutation) (filter.HTTP, error) {
+	out := filter.Of(func(name filter.Named, c *mutationv3.HeaderMutation) (filter.HTTP, error) {
 		own, err := compileAll(c.GetMutations(), o)
-		return &httpFilter{name: name, own: own, specificLast: c.GetMostSpecificHeaderMutationsWins()}, err
+		return &httpFilter{Named: name, own: own, specificLast: c.GetMostSpecificHeaderMutationsWins()}, err
 	})
 	return filter.WithRoutes(out, func(c *mutationv3.HeaderMutationPerRoute) (any, error) { return compileAll(c.GetMutations(), o) })
 }
@@ -172,16 +172,14 @@ func apply(steps []mutation, h *header.Fields, r *telemetry.Record) {
 }
 
 type httpFilter struct {
-	name         string
+	filter.Named
 	own          *mutations
 	specificLast bool // most_specific_header_mutations_wins
 }
 
-func (f *httpFilter) Name() string { return f.name }
-
 // ofRoute returns the mutations of all levels of the request's route, in the order in which they follow the filter's own.
 func (f *httpFilter) ofRoute(x *filter.Exchange) []any {
-	all := route.ConfigsOf(x, f.name)
+	all := route.ConfigsOf(x, f.Name())
 	if !f.specificLast {
 		slices.Reverse(all)
 	}

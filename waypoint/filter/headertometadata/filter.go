@@ -38,9 +38,9 @@ const maxValue = 8 << 10
 
 // HTTP returns the compiler.
 func HTTP() filter.Compiler[filter.HTTP] {
-	out := filter.Of(func(name string, c *configv3.Config) (filter.HTTP, error) {
+	out := filter.Of(func(name filter.Named, c *configv3.Config) (filter.HTTP, error) {
 		r, err := compile(c) // it may have no rules, and leave them to routes
-		return &httpFilter{name: name, rules: r}, err
+		return &httpFilter{Named: name, rules: r}, err
 	})
 	return filter.WithRoutes(out, func(c *configv3.Config) (any, error) {
 		if len(c.GetRequestRules())+len(c.GetResponseRules()) == 0 {
@@ -131,19 +131,17 @@ func compileEntry(c *configv3.Config_KeyValuePair) (*entry, error) {
 }
 
 type httpFilter struct {
-	name  string
+	filter.Named
 	rules *rules
 }
 
-func (f *httpFilter) Name() string { return f.name }
-
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	apply(filter.At(x, f.name, f.rules).request, x.Request, &x.Metadata)
+	apply(filter.At(x, f.Name(), f.rules).request, x.Request, &x.Metadata)
 	return filter.Continue
 }
 
 func (f *httpFilter) Response(x *filter.Exchange) {
-	apply(filter.At(x, f.name, f.rules).response, x.Response, &x.Metadata)
+	apply(filter.At(x, f.Name(), f.rules).response, x.Response, &x.Metadata)
 }
 
 // ResponseAlone implements [filter.Bystander].

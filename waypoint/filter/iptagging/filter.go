@@ -23,13 +23,13 @@ import (
 
 // HTTP returns the compiler.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.Counting(func(base, name string, c *tagv3.IPTagging) (filter.HTTP, error) {
+	return filter.Counting(func(base string, name filter.Named, c *tagv3.IPTagging) (filter.HTTP, error) {
 		if c.GetIpTagsDatasource() != nil || len(c.GetIpTags()) == 0 {
 			return nil, errors.New("ip_tags: there must be some; those of a file are of Envoy's container")
 		}
 		base += "ip_tagging."
 		f := &httpFilter{
-			name: name, kind: c.GetRequestType(), header: "x-envoy-ip-tags", add: true, none: stats.EnvoyCounter(base + "no_hit"), total: stats.EnvoyCounter(base + "total"),
+			Named: name, kind: c.GetRequestType(), header: "x-envoy-ip-tags", add: true, none: stats.EnvoyCounter(base + "no_hit"), total: stats.EnvoyCounter(base + "total"),
 		}
 		if h := c.GetIpTagHeader(); h != nil {
 			f.header, f.add = strings.ToLower(h.GetHeader()), h.GetAction() == tagv3.IPTagging_IpTagHeader_APPEND_IF_EXISTS_OR_ADD
@@ -63,15 +63,13 @@ type tag struct {
 }
 
 type httpFilter struct {
-	name        string
+	filter.Named
 	kind        tagv3.IPTagging_RequestType
 	header      string
 	add         bool // to what is there
 	tags        []tag
 	none, total *metrics.Counter
 }
-
-func (f *httpFilter) Name() string { return f.name }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	v, _ := x.Request.Get("x-envoy-internal")

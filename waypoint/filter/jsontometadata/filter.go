@@ -38,8 +38,8 @@ const maxBody = 1 << 20
 
 // HTTP returns the compiler.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.Of(func(name string, c *jsonv3.JsonToMetadata) (filter.HTTP, error) {
-		f := &httpFilter{name: name}
+	return filter.Of(func(name filter.Named, c *jsonv3.JsonToMetadata) (filter.HTTP, error) {
+		f := &httpFilter{Named: name}
 		var err error
 		if f.request, err = compile(c.GetRequestRules(), stats, "json_to_metadata.rq."); err != nil {
 			return nil, fmt.Errorf("request_rules.%w", err)
@@ -106,11 +106,9 @@ func compile(c *jsonv3.JsonToMetadata_MatchRules, stats *metrics.Stats, base str
 }
 
 type httpFilter struct {
-	name              string
+	filter.Named
 	request, response *side
 }
-
-func (f *httpFilter) Name() string { return f.name }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if f.request == nil {

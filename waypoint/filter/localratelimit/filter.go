@@ -61,9 +61,9 @@ type source struct {
 
 func compiler(o Options, now func() time.Duration, draw func(n uint64) uint64) filter.Compiler[filter.HTTP] {
 	s := &source{Options: o, memory: &memory{}, now: now, draw: draw}
-	out := filter.Of(func(name string, config *localv3.LocalRateLimit) (filter.HTTP, error) {
-		c, err := s.compile(name, config)
-		return &httpFilter{name: name, source: s, settings: c}, err
+	out := filter.Of(func(name filter.Named, config *localv3.LocalRateLimit) (filter.HTTP, error) {
+		c, err := s.compile(string(name), config)
+		return &httpFilter{Named: name, source: s, settings: c}, err
 	})
 	out.NewRouteAt = func(place string, config proto.Message) (any, error) {
 		c, err := filter.As[*localv3.LocalRateLimit](config)
@@ -84,9 +84,9 @@ func compiler(o Options, now func() time.Duration, draw func(n uint64) uint64) f
 
 // settings are one configuration.
 type settings struct {
+	filter.Noted
 	plan  *plan
 	place *place
-	notes []string
 
 	enabled, enforced consult.Share // without one: none, as in Envoy
 	perConnection     bool
@@ -104,8 +104,6 @@ type settings struct {
 	// counters
 	on, ok, limited, stopped, shadowed *metrics.Counter
 }
-
-func (s *settings) Notes() []string { return s.notes }
 
 func (s *source) compile(at string, c *localv3.LocalRateLimit) (*settings, error) {
 	if c.GetLocalClusterRateLimit() != nil {
@@ -163,7 +161,7 @@ func (s *settings) parts(c *localv3.LocalRateLimit, o route.Options) error {
 	}
 	s.request, notes[2], err = route.CompileHeaders("request_headers", c.GetRequestHeadersToAddWhenNotEnforced(), o)
 	for _, n := range notes {
-		s.notes = append(s.notes, n...)
+		s.Noted = append(s.Noted, n...)
 	}
 	return err
 }
@@ -196,19 +194,14 @@ func (s *source) find(at string, c *localv3.LocalRateLimit) (*place, error) {
 
 type httpFilter struct {
 	*source
-	name     string
-	settings *settings
+	filter.Named
+	filter.JustOnce
+	*settings
 }
-
-func (f *httpFilter) Name() string    { return f.name }
-func (f *httpFilter) Notes() []string { return f.settings.notes }
-
-// OnceOnly implements [filter.OnceOnly].
-func (*httpFilter) OnceOnly() {}
 
 // Request takes a token, or answers.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	s := filter.At(x, f.name, f.settings)
+	s := filter.At(x, f.Name(), f.settings)
 	if !s.enabled.HitsBy(f.draw) {
 		return filter.Continue
 	}

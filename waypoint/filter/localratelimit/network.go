@@ -19,13 +19,13 @@ import (
 // Writes: details local_ratelimit_close_over_limit; counter local_rate_limit.<stat_prefix>.rate_limited.
 func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
 	shared := &filter.Shared[string, bucket]{} // by share_key and token_bucket
-	return filter.Of(func(name string, c *networkv3.LocalRateLimit) (filter.Network, error) {
+	return filter.Of(func(name filter.Named, c *networkv3.LocalRateLimit) (filter.Network, error) {
 		s, err := newSize(c.GetTokenBucket())
 		if err != nil {
 			return nil, err
 		}
 		return &connections{
-			name: name, bucket: bucketOf(shared, c.GetShareKey(), s), off: !consult.Enabled(c.GetRuntimeEnabled()),
+			Named: name, bucket: bucketOf(shared, c.GetShareKey(), s), off: !consult.Enabled(c.GetRuntimeEnabled()),
 			limited: stats.EnvoyCounter("local_rate_limit." + c.GetStatPrefix() + ".rate_limited"),
 		}, nil
 	})
@@ -47,18 +47,16 @@ var started = time.Now()
 func now() time.Duration { return time.Since(started) }
 
 type connections struct {
-	name    string
+	filter.Named
 	bucket  *bucket
 	off     bool
 	limited *metrics.Counter
 }
-
-func (f *connections) Name() string { return f.name }
 
 func (f *connections) Connect(c *filter.Conn) *filter.Denial {
 	if f.off || !c.First(f) || f.bucket.take(1, now()) {
 		return nil
 	}
 	f.limited.Inc()
-	return &filter.Denial{Details: "local_ratelimit_close_over_limit", Cause: failures.RateLimited, Why: "more connections come than the filter " + f.name + " allows"}
+	return &filter.Denial{Details: "local_ratelimit_close_over_limit", Cause: failures.RateLimited, Why: "more connections come than the filter " + f.Name() + " allows"}
 }

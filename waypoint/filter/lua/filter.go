@@ -52,9 +52,9 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	}
 	known := &codes{}
 	stats := newOwnStats(o.Stats)
-	out := filter.Of(func(name string, c *luav3.Lua) (filter.HTTP, error) {
+	out := filter.Of(func(name filter.Named, c *luav3.Lua) (filter.HTTP, error) {
 		f := &httpFilter{
-			name: name, o: o, stats: stats, context: c.GetFilterContext(), clearRoute: c.GetClearRouteCache() == nil || c.GetClearRouteCache().GetValue(), named: map[string]*code{},
+			Named: name, o: o, stats: stats, context: c.GetFilterContext(), clearRoute: c.GetClearRouteCache() == nil || c.GetClearRouteCache().GetValue(), named: map[string]*code{},
 			executions: o.Stats.Counter("http.lua.executions"), errors: o.Stats.Counter("http.lua.errors"),
 		}
 		return f, f.compile(c, known)
@@ -116,7 +116,7 @@ func (f *httpFilter) compile(c *luav3.Lua, known *codes) (err error) {
 }
 
 type httpFilter struct {
-	name               string
+	filter.Named
 	o                  Options
 	stats              *ownStats
 	code               *code // nil: only routes have one
@@ -128,8 +128,6 @@ type httpFilter struct {
 	under  atomic.Int64 // calls that nobody waits for
 	logged atomic.Int64 // when the last mistake was, in seconds
 }
-
-func (f *httpFilter) Name() string { return f.name }
 
 // Notes are what the scripts use and is not here.
 func (f *httpFilter) Notes() (notes []string) {
@@ -144,7 +142,7 @@ func (f *httpFilter) Notes() (notes []string) {
 
 // chosen is the script for a request, and its context.
 func (f *httpFilter) chosen(x *filter.Exchange) (*code, *structpb.Struct) {
-	switch r, ok := x.PerRoute(f.name).(*perRoute); {
+	switch r, ok := x.PerRoute(f.Name()).(*perRoute); {
 	case !ok:
 		return f.code, f.context
 	case r.disabled:
@@ -186,17 +184,17 @@ func (f *httpFilter) mistake(err error) {
 func (f *httpFilter) warn(text, key string, value any) {
 	now := time.Now().Unix()
 	if last := f.logged.Load(); last != now && f.logged.CompareAndSwap(last, now) {
-		f.o.Log.Warn(text, "filter", f.name, key, value)
+		f.o.Log.Warn(text, "filter", f.Name(), key, value)
 	}
 }
 
 func (f *httpFilter) log(level slog.Level, text string) {
-	f.o.Log.Log(context.Background(), level, "script log: "+text, "filter", f.name)
+	f.o.Log.Log(context.Background(), level, "script log: "+text, "filter", f.Name())
 }
 
 // luaName is the name under which Envoy looks for metadata of routes, whatever the chain calls the filter.
 const luaName = "envoy.filters.http.lua"
 
 func (f *httpFilter) metadata(m *corev3.Metadata) *structpb.Struct {
-	return cmp.Or(m.GetFilterMetadata()[f.name], m.GetFilterMetadata()[luaName])
+	return cmp.Or(m.GetFilterMetadata()[f.Name()], m.GetFilterMetadata()[luaName])
 }

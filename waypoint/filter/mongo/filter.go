@@ -20,25 +20,16 @@ import (
 
 // Network returns the compiler.
 func Network() filter.Compiler[filter.Network] {
-	return filter.Of(func(name string, c *mongov3.MongoProxy) (filter.Network, error) {
-		f := inert{name: name, notes: []string{"stat_prefix: MongoDB commands are not counted"}}
+	return filter.Of(func(name filter.Named, c *mongov3.MongoProxy) (filter.Network, error) {
+		f := &filter.Inert{Named: name, Noted: []string{"stat_prefix: MongoDB commands are not counted"}}
 		for field, isSet := range map[string]bool{
 			"access_log": c.GetAccessLog() != "", "delay": c.GetDelay() != nil,
 			"commands": len(c.GetCommands()) > 0, "emit_dynamic_metadata": c.GetEmitDynamicMetadata(),
 		} {
 			if isSet {
-				f.notes = append(f.notes, field+": not supported")
+				f.Noted = append(f.Noted, field+": not supported")
 			}
 		}
 		return f, nil
 	})
 }
-
-type inert struct {
-	name  string
-	notes []string
-}
-
-func (f inert) Name() string                        { return f.name }
-func (f inert) Notes() []string                     { return f.notes }
-func (f inert) Connect(*filter.Conn) *filter.Denial { return nil }

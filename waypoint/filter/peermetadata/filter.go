@@ -49,15 +49,15 @@ type Options struct {
 // HTTP returns the compiler of the HTTP filter.
 func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	told := &peers{}
-	return filter.Of(func(name string, c *structpb.Struct) (filter.HTTP, error) {
-		f := &httpFilter{name: name, options: o, told: told}
+	return filter.Of(func(name filter.Named, c *structpb.Struct) (filter.HTTP, error) {
+		f := &httpFilter{Named: name, options: o, told: told}
 		r := reader{fields: c.GetFields()}
 		f.discover = r.methods("downstream_discovery", workloadDiscovery, baggage)
 		r.methods("upstream_discovery", workloadDiscovery, "upstream_filter_state")
 		f.answer = len(r.methods("downstream_propagation", baggage)) > 0 && o.Baggage != ""
 		f.tell = len(r.methods("upstream_propagation", baggage)) > 0 && o.Baggage != ""
 		f.shared = r.field("shared_with_upstream").GetBoolValue()
-		f.notes = r.rest()
+		f.Noted = r.rest()
 		if f.answer {
 			return answering{f}, nil
 		}
@@ -67,11 +67,11 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] {
 
 // MetadataExchange returns the compiler of the network filter istio.metadata_exchange.
 func MetadataExchange(o Options) filter.Compiler[filter.Network] {
-	return filter.Of(func(name string, c *structpb.Struct) (filter.Network, error) {
+	return filter.Of(func(name filter.Named, c *structpb.Struct) (filter.Network, error) {
 		r := reader{fields: c.GetFields()}
 		r.field("protocol")
 		on := r.field("enable_discovery").GetBoolValue()
-		return &networkFilter{name: name, options: o, discover: on, notes: r.rest()}, nil
+		return &networkFilter{Named: name, options: o, discover: on, Noted: r.rest()}, nil
 	})
 }
 
@@ -131,17 +131,14 @@ func camelCase(name string) string {
 }
 
 type httpFilter struct {
-	name         string
+	filter.Named
+	filter.Noted
 	options      Options
 	told         *peers
 	discover     []string
 	shared       bool
 	answer, tell bool
-	notes        []string
 }
-
-func (f *httpFilter) Name() string    { return f.name }
-func (f *httpFilter) Notes() []string { return f.notes }
 
 // Request finds the client.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
@@ -189,14 +186,11 @@ func (f answering) Response(x *filter.Exchange) {
 }
 
 type networkFilter struct {
-	name     string
+	filter.Named
+	filter.Noted
 	options  Options
 	discover bool
-	notes    []string
 }
-
-func (f *networkFilter) Name() string    { return f.name }
-func (f *networkFilter) Notes() []string { return f.notes }
 
 // Connect finds the client. It denies nobody.
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {

@@ -55,16 +55,16 @@ type Options struct {
 
 // HTTP returns the compiler.
 func HTTP(o Options) filter.Compiler[filter.HTTP] {
-	out := filter.Of(func(name string, c *limitv3.RateLimit) (filter.HTTP, error) { return compile(name, c, o) })
+	out := filter.Of(func(name filter.Named, c *limitv3.RateLimit) (filter.HTTP, error) { return compile(name, c, o) })
 	return filter.WithRoutes(out, func(c *limitv3.RateLimitPerRoute) (any, error) { return compileRoute(c, o) })
 }
 
 // defaultTimeout is Envoy's for a call to the service.
 const defaultTimeout = 20 * time.Millisecond
 
-func compile(name string, c *limitv3.RateLimit, o Options) (filter.HTTP, error) {
+func compile(name filter.Named, c *limitv3.RateLimit, o Options) (filter.HTTP, error) {
 	f := &httpFilter{
-		Options: o, name: name, domain: c.GetDomain(), stage: c.GetStage(), requests: c.GetRequestType(), timeout: consult.Duration(c.GetTimeout(), defaultTimeout),
+		Options: o, Named: name, domain: c.GetDomain(), stage: c.GetStage(), requests: c.GetRequestType(), timeout: consult.Duration(c.GetTimeout(), defaultTimeout),
 		enabled: consult.NewShare(c.GetFilterEnabled(), consult.All), enforced: consult.NewShare(c.GetFilterEnforced(), consult.All),
 		status: http.StatusTooManyRequests, errorStatus: cmp.Or(int(c.GetStatusOnError().GetCode()), http.StatusInternalServerError),
 		tellLimit: c.GetEnableXRatelimitHeaders() == limitv3.RateLimit_DRAFT_VERSION_03, retryAfter: c.GetEnableRetryAfterHeader(),
@@ -90,24 +90,22 @@ func compile(name string, c *limitv3.RateLimit, o Options) (filter.HTTP, error) 
 	if f.service, err = rpc.NewService(c.GetRateLimitService().GetGrpcService()); err != nil {
 		return nil, fmt.Errorf("rate_limit_service.grpc_service.%w", err)
 	}
-	if f.limits, f.notes, err = route.CompileRateLimits(c.GetRateLimits(), o.Routes); err != nil {
+	if f.limits, f.Noted, err = route.CompileRateLimits(c.GetRateLimits(), o.Routes); err != nil {
 		return nil, err
 	}
 	var notes []string
 	f.answer, notes, err = route.CompileHeaders("response_headers", c.GetResponseHeadersToAdd(), o.Routes)
-	f.notes = append(f.notes, notes...)
+	f.Noted = append(f.Noted, notes...)
 	return f, err
 }
 
 // perRoute is a RateLimitPerRoute.
 type perRoute struct {
+	filter.Noted
 	domain     string // "": the filter's
 	limits     []route.RateLimit
 	hostLimits route.HostLimits
-	notes      []string
 }
-
-func (r *perRoute) Notes() []string { return r.notes }
 
 func compileRoute(c *limitv3.RateLimitPerRoute, o Options) (any, error) {
 	r := &perRoute{domain: c.GetDomain()}
@@ -118,14 +116,15 @@ func compileRoute(c *limitv3.RateLimitPerRoute, o Options) (any, error) {
 		r.hostLimits = route.NoHostLimits
 	}
 	var err error
-	r.limits, r.notes, err = route.CompileRateLimits(c.GetRateLimits(), o.Routes)
+	r.limits, r.Noted, err = route.CompileRateLimits(c.GetRateLimits(), o.Routes)
 	return r, err
 }
 
 type httpFilter struct {
 	Options
-	name    string
-	notes   []string
+	filter.Named
+	filter.Noted
+	filter.JustOnce
 	service *rpc.Service
 	timeout time.Duration // 0: none
 
@@ -145,17 +144,11 @@ type httpFilter struct {
 	open atomic.Int64 // calls for requests that are over
 }
 
-func (f *httpFilter) Name() string    { return f.name }
-func (f *httpFilter) Notes() []string { return f.notes }
-
 // kept is what the filter remembers of a request until it is over.
 type kept struct {
 	headers []string // for the response: name, value, name, value
 	later   bool     // there are limits that count the request when it is over
 }
-
-// OnceOnly implements [filter.OnceOnly].
-func (*httpFilter) OnceOnly() {}
 
 // Request asks the service.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {

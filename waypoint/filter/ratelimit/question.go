@@ -38,7 +38,7 @@ func (f *httpFilter) describe(x *filter.Exchange, done bool) (q question) {
 	}
 	q.domain, q.cluster = f.domain, to
 	own, hosts := f.limits, route.HostLimitsIfNone
-	if here, ok := x.PerRoute(f.name).(*perRoute); ok {
+	if here, ok := x.PerRoute(f.Name()).(*perRoute); ok {
 		hosts = here.hostLimits
 		if here.domain != "" {
 			q.domain = here.domain

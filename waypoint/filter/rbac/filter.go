@@ -74,11 +74,13 @@ func (o Options) withDefaults() Options {
 // HTTP returns the compiler of the HTTP filter.
 func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	o = o.withDefaults()
-	out := filter.Counting(func(base, name string, c *httpv3.RBAC) (filter.HTTP, error) { return newHTTP(base, name, c, o) })
+	out := filter.Counting(func(base string, name filter.Named, c *httpv3.RBAC) (filter.HTTP, error) {
+		return newHTTP(base, name, c, o)
+	})
 	return filter.WithRoutes(out, func(c *httpv3.RBACPerRoute) (any, error) { return newRoute(c, o) })
 }
 
-func newHTTP(base, name string, c *httpv3.RBAC, o Options) (filter.HTTP, error) {
+func newHTTP(base string, name filter.Named, c *httpv3.RBAC, o Options) (filter.HTTP, error) {
 	compiled, err := rules.FromHTTP(c)
 	if err != nil {
 		return nil, err
@@ -150,24 +152,22 @@ func index(b bool) int {
 
 // judge is what the filters for requests and for connections have in common: they count decisions, and tell of them.
 type judge struct {
-	name string
 	policies
+	filter.Named
 	enforced, shadow *counters
 	out              io.Writer
 	denials          *Denials
 }
 
 // newJudge makes one whose counters' names begin with base.
-func newJudge(base, name string, f *rules.Filter, o Options) judge {
+func newJudge(base string, name filter.Named, f *rules.Filter, o Options) judge {
 	base += "rbac."
 	return judge{
-		name: name, policies: newPolicies(f, o.Decisions), out: o.Audit, denials: o.Denials,
+		Named: name, policies: newPolicies(f, o.Decisions), out: o.Audit, denials: o.Denials,
 		enforced: newCounters(o.Stats, base, f.RulesStatPrefix, ""),
 		shadow:   newCounters(o.Stats, base, f.ShadowRulesStatPrefix, "shadow_"),
 	}
 }
-
-func (j *judge) Name() string { return j.name }
 
 // dryRun asks the shadow rules of p, and writes what they say into the metadata m.
 func (j *judge) dryRun(q *query, p *policies, m *filter.Metadata, namespace string, keys rules.Keys) {
@@ -178,7 +178,7 @@ func (j *judge) dryRun(q *query, p *policies, m *filter.Metadata, namespace stri
 		j.denials.tell(q, v, "", p.Shadow)
 	}
 	if p.ShadowAudit.Wants(d) && p.ShadowAudit.Stdout {
-		writeAudit(j.out, j.name, q, &d, true)
+		writeAudit(j.out, j.Name(), q, &d, true)
 	}
 }
 
@@ -192,7 +192,7 @@ func (j *judge) note(q *query, p *policies, d *authz.Decision, v *Verdict, recor
 		}
 	}
 	if p.EnforcedAudit.Wants(*d) && p.EnforcedAudit.Stdout {
-		writeAudit(j.out, j.name, q, d, false)
+		writeAudit(j.out, j.Name(), q, d, false)
 	}
 }
 
@@ -221,7 +221,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 
 func (f *httpFilter) decide(x *filter.Exchange) filter.Action {
 	p, keys, shadowKeys := &f.policies, f.EnforcedKeys, f.ShadowKeys
-	if r, ok := x.PerRoute(f.name).(*route); ok {
+	if r, ok := x.PerRoute(f.Name()).(*route); ok {
 		p = &r.policies
 		if p.RulesStatPrefix != "" {
 			keys = p.EnforcedKeys

@@ -31,7 +31,7 @@ func Network(o Options) filter.Compiler[filter.Network] {
 				return nil, err
 			}
 			base := strings.TrimSuffix(compiled.StatPrefix, ".") + "."
-			return &networkFilter{newJudge(base, name, compiled, o), readsServerName(c)}, nil
+			return &networkFilter{newJudge(base, filter.Named(name), compiled, o), readsServerName(c)}, nil
 		},
 	}
 }

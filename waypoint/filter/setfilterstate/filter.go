@@ -41,18 +41,18 @@ import (
 
 // HTTP returns the compiler of the HTTP filter.
 func HTTP(o format.Options) filter.Compiler[filter.HTTP] {
-	return filter.Of(func(name string, c *httpv3.Config) (filter.HTTP, error) {
+	return filter.Of(func(name filter.Named, c *httpv3.Config) (filter.HTTP, error) {
 		entries, err := compile("on_request_headers", c.GetOnRequestHeaders(), o)
 		if err != nil {
 			return nil, err
 		}
-		return &httpFilter{name: name, entries: entries, clearRoute: c.GetClearRouteCache()}, nil
+		return &httpFilter{Named: name, entries: entries, clearRoute: c.GetClearRouteCache()}, nil
 	})
 }
 
 // Network returns the compiler of the network filter.
 func Network(o format.Options) filter.Compiler[filter.Network] {
-	return filter.Of(func(name string, c *networkv3.Config) (filter.Network, error) {
+	return filter.Of(func(name filter.Named, c *networkv3.Config) (filter.Network, error) {
 		if len(c.GetOnDownstreamData()) > 0 {
 			return nil, errors.New("on_downstream_data: not supported; use on_new_connection")
 		}
@@ -68,7 +68,7 @@ func Network(o format.Options) filter.Compiler[filter.Network] {
 		serverName := slices.ContainsFunc(slices.Concat(c.GetOnNewConnection(), c.GetOnDownstreamTlsHandshake()), func(v *commonv3.FilterStateValue) bool {
 			return strings.Contains(strings.ToUpper(v.GetFormatString().GetTextFormatSource().GetInlineString()), "REQUESTED_SERVER_NAME")
 		})
-		return &networkFilter{name: name, entries: append(entries, handshake...), serverName: serverName}, nil
+		return &networkFilter{Named: name, entries: append(entries, handshake...), serverName: serverName}, nil
 	})
 }
 
@@ -202,12 +202,10 @@ func plainPort(text string) bool {
 }
 
 type httpFilter struct {
-	name       string
+	filter.Named
 	entries    []entry
 	clearRoute bool
 }
-
-func (f *httpFilter) Name() string { return f.name }
 
 // Request computes the values of one request.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
@@ -245,12 +243,10 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 }
 
 type networkFilter struct {
-	name       string
+	filter.Named
 	entries    []entry
 	serverName bool
 }
-
-func (f *networkFilter) Name() string { return f.name }
 
 // ReadsServerName implements [filter.ServerNameReader].
 func (f *networkFilter) ReadsServerName() bool { return f.serverName }

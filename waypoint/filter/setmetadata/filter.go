@@ -22,14 +22,14 @@ import (
 
 // HTTP returns the compiler.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
-	return filter.Counting(func(base, name string, c *setv3.Config) (filter.HTTP, error) {
-		f := &httpFilter{name: name, denied: stats.EnvoyCounter(base + "set_metadata.overwrite_denied")}
+	return filter.Counting(func(base string, name filter.Named, c *setv3.Config) (filter.HTTP, error) {
+		f := &httpFilter{Named: name, denied: stats.EnvoyCounter(base + "set_metadata.overwrite_denied")}
 		if c.GetValue() != nil { //nolint:staticcheck // deprecated, and in use
 			f.entries = append(f.entries, &setv3.Metadata{MetadataNamespace: c.GetMetadataNamespace(), Value: c.GetValue(), AllowOverwrite: true}) //nolint:staticcheck // likewise
 		}
 		for i, m := range c.GetMetadata() {
 			if m.GetTypedValue() != nil {
-				f.notes = append(f.notes, fmt.Sprintf("metadata[%d].typed_value: nothing here reads typed metadata", i))
+				f.Noted = append(f.Noted, fmt.Sprintf("metadata[%d].typed_value: nothing here reads typed metadata", i))
 				continue
 			}
 			f.entries = append(f.entries, m)
@@ -39,14 +39,11 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 }
 
 type httpFilter struct {
-	name    string
-	notes   []string
+	filter.Named
+	filter.Noted
 	entries []*setv3.Metadata
 	denied  *metrics.Counter
 }
-
-func (f *httpFilter) Name() string    { return f.name }
-func (f *httpFilter) Notes() []string { return f.notes }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	for _, e := range f.entries {

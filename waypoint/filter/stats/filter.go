@@ -24,32 +24,27 @@ import (
 
 // HTTP returns the compiler of the HTTP filter, which reports to mesh.
 func HTTP(mesh *metrics.Mesh) filter.Compiler[filter.HTTP] {
-	return filter.Of(func(name string, c *statsv1.PluginConfig) (filter.HTTP, error) {
+	return filter.Of(func(name filter.Named, c *statsv1.PluginConfig) (filter.HTTP, error) {
 		chain, notes := mesh.Chain(c)
-		return &httpFilter{name: name, chain: chain, notes: notes, streams: streams{chain: chain}}, nil
+		return &httpFilter{Named: name, chain: chain, Noted: notes, streams: streams{chain: chain}}, nil
 	})
 }
 
 // Network returns the compiler of the network filter, which reports to mesh.
 func Network(mesh *metrics.Mesh) filter.Compiler[filter.Network] {
-	return filter.Of(func(name string, c *statsv1.PluginConfig) (filter.Network, error) {
+	return filter.Of(func(name filter.Named, c *statsv1.PluginConfig) (filter.Network, error) {
 		chain, notes := mesh.Chain(c)
-		return &networkFilter{name: name, chain: chain, notes: notes, sessions: map[sessionKey]*session{}}, nil
+		return &networkFilter{Named: name, chain: chain, Noted: notes, sessions: map[sessionKey]*session{}}, nil
 	})
 }
 
 type httpFilter struct {
-	name    string
+	filter.Named
+	filter.Noted
+	filter.JustOnce
 	chain   *metrics.Chain
-	notes   []string
 	streams streams
 }
-
-func (f *httpFilter) Name() string    { return f.name }
-func (f *httpFilter) Notes() []string { return f.notes }
-
-// OnceOnly implements [filter.OnceOnly].
-func (*httpFilter) OnceOnly() {}
 
 // Request begins to watch a gRPC request.
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
@@ -84,9 +79,9 @@ func (f *httpFilter) Finish(x *filter.Exchange) {
 }
 
 type networkFilter struct {
-	name  string
+	filter.Named
+	filter.Noted
 	chain *metrics.Chain
-	notes []string
 
 	mu       sync.Mutex
 	sessions map[sessionKey]*session
@@ -103,9 +98,6 @@ type session struct {
 	metrics.Connection
 	last time.Duration // of the last report, since the session began
 }
-
-func (f *networkFilter) Name() string    { return f.name }
-func (f *networkFilter) Notes() []string { return f.notes }
 
 // Connect lets everybody pass.
 func (f *networkFilter) Connect(*filter.Conn) *filter.Denial { return nil }

@@ -52,7 +52,7 @@ func (h *host) compiler() filter.Compiler[filter.HTTP] {
 			if !failsOpen(c.GetConfig()) {
 				return nil, err
 			}
-			a := &absent{name: name, note: err.Error() + "; by its failure policy, FAIL_OPEN, all pass without it"}
+			a := newAbsent(name, err.Error()+"; by its failure policy, FAIL_OPEN, all pass without it")
 			var waits *waitError
 			if errors.As(err, &waits) {
 				a.pending = waits.pending
@@ -82,7 +82,7 @@ func (h *host) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, error)
 		return nil, err
 	}
 	if h.Offline {
-		return &absent{name: name}, nil
+		return newAbsent(name), nil
 	}
 	l := h.load(called(name, c), source, inline, c.GetVmConfig())
 	tries, got := l.tries.Load(), l.state.Load()
@@ -101,7 +101,7 @@ func (h *host) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, error)
 	if err != nil {
 		return nil, err
 	}
-	f := &httpFilter{name: name, plugin: p, open: failsOpen(c), loading: l}
+	f := &httpFilter{Named: filter.Named(name), plugin: p, open: failsOpen(c), loading: l}
 	runtime.AddCleanup(f, (*plugin).end, p)
 	for key, old := range h.filters {
 		if old.Value() == nil {
@@ -135,14 +135,12 @@ func (b *bridge) Notes() []string {
 
 // httpFilter is a plugin's place in chains.
 type httpFilter struct {
-	name   string
+	filter.Named
 	plugin *plugin
 	open   bool
 	// loading keeps the module known for as long as it is used: another configuration of the plugin needs no registry.
 	loading *loading
 }
-
-func (f *httpFilter) Name() string { return f.name }
 
 // Notes are the functions that the plugin has called in vain.
 func (f *httpFilter) Notes() []string { return f.plugin.module.notes() }
@@ -197,7 +195,7 @@ func Network() filter.Compiler[filter.Network] {
 			if !failsOpen(c.GetConfig()) {
 				return nil, fmt.Errorf("plugin %q: Wasm does not run for TCP here, and its failure policy lets nobody pass without it", called(name, c.GetConfig()))
 			}
-			return &absent{name: name, note: fmt.Sprintf("plugin %q: Wasm does not run for TCP here; by its failure policy, FAIL_OPEN, all pass without it", called(name, c.GetConfig()))}, nil
+			return newAbsent(name, fmt.Sprintf("plugin %q: Wasm does not run for TCP here; by its failure policy, FAIL_OPEN, all pass without it", called(name, c.GetConfig()))), nil
 		},
 	}
 }
@@ -218,17 +216,12 @@ func failsOpen(plugin *wasmv3.PluginConfig) bool {
 
 // absent is a plugin that all pass without.
 type absent struct {
-	name, note string
-	pending    *filter.Pending
+	filter.Inert
+	pending *filter.Pending
 }
 
-func (f *absent) Name() string { return f.name }
-func (f *absent) Notes() []string {
-	if f.note == "" {
-		return nil
-	}
-	return []string{f.note}
+func newAbsent(name string, notes ...string) *absent {
+	return &absent{Inert: filter.Inert{Named: filter.Named(name), Noted: notes}}
 }
-func (f *absent) Request(*filter.Exchange) filter.Action { return filter.Continue }
-func (f *absent) Connect(*filter.Conn) *filter.Denial    { return nil }
-func (f *absent) Pending() *filter.Pending               { return f.pending }
+
+func (f *absent) Pending() *filter.Pending { return f.pending }
