@@ -19,8 +19,8 @@
 package fault
 
 import (
+	"cmp"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"slices"
 	"strconv"
@@ -35,7 +35,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 
-	commonv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/fault/v3"
 	faultv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/fault/v3"
 )
 
@@ -92,12 +91,11 @@ func compile(c *faultv3.HTTPFault) (*settings, error) {
 	if m := c.GetMaxActiveFaults(); m != nil {
 		s.maxActive = int64(m.GetValue())
 	}
-	var err error
-	if s.delay, err = compileDelay(c.GetDelay()); err != nil {
-		return nil, fmt.Errorf("delay.%w", err)
+	if d := c.GetDelay(); d != nil {
+		s.delay = &delay{fixed: d.GetFixedDelay().AsDuration(), byHeader: d.GetHeaderDelay() != nil, share: consult.ShareOf(d.GetPercentage())}
 	}
-	if s.abort, err = compileAbort(c.GetAbort()); err != nil {
-		return nil, fmt.Errorf("abort.%w", err)
+	if a := c.GetAbort(); a != nil {
+		s.abort = newAbort(a)
 	}
 	if c.GetResponseRateLimit() != nil {
 		s.Noted = append(s.Noted, "response_rate_limit: not supported; answers are not slowed down")
@@ -114,39 +112,16 @@ func compile(c *faultv3.HTTPFault) (*settings, error) {
 	return s, nil
 }
 
-func compileDelay(c *commonv3.FaultDelay) (*delay, error) {
-	switch kind := c.GetFaultDelaySecifier().(type) {
-	case nil:
-		if c != nil {
-			return nil, errors.New("fixed_delay: neither it nor header_delay is set")
-		}
-		return nil, nil
-	case *commonv3.FaultDelay_FixedDelay:
-		return &delay{fixed: kind.FixedDelay.AsDuration(), share: consult.ShareOf(c.GetPercentage())}, nil
-	default:
-		return &delay{byHeader: true, share: consult.ShareOf(c.GetPercentage())}, nil
+// newAbort reads one that has exactly one kind of error: the rules of its message see to that.
+func newAbort(c *faultv3.FaultAbort) *abort {
+	a := &abort{
+		status: int(c.GetHttpStatus()), byHeader: c.GetHeaderAbort() != nil,
+		body: cmp.Or(c.GetResponseBody(), "fault filter abort"), share: consult.ShareOf(c.GetPercentage()),
 	}
-}
-
-func compileAbort(c *faultv3.FaultAbort) (*abort, error) {
-	if c == nil {
-		return nil, nil
-	}
-	a := &abort{share: consult.ShareOf(c.GetPercentage()), body: c.GetResponseBody()}
-	if a.body == "" {
-		a.body = "fault filter abort"
-	}
-	switch kind := c.GetErrorType().(type) {
-	case *faultv3.FaultAbort_HttpStatus:
-		a.status = int(kind.HttpStatus)
-	case *faultv3.FaultAbort_GrpcStatus:
+	if kind, ok := c.GetErrorType().(*faultv3.FaultAbort_GrpcStatus); ok { // its 0 is a status, too
 		a.grpc = telemetry.GRPC(kind.GrpcStatus)
-	case *faultv3.FaultAbort_HeaderAbort_:
-		a.byHeader = true
-	default:
-		return nil, errors.New("error_type: neither http_status, grpc_status nor header_abort is set")
 	}
-	return a, nil
+	return a
 }
 
 // hits draws. A header may make the share smaller.

@@ -203,6 +203,7 @@ func TestRefusedAndNoted(t *testing.T) {
 		`{"upstream_cluster":"x"}`:                        "upstream_cluster",
 		`{"abort":{"http_status":99}}`:                    "HttpStatus",
 		`{"abort":{"percentage":{"numerator":1}}}`:        "ErrorType",
+		`{"delay":{}}`:                                    "FaultDelaySecifier",
 		`{"delay":{"fixed_delay":"-1s"}}`:                 "FixedDelay",
 	} {
 		if _, err := c.NewRoute(Parse(t, &faultv3.HTTPFault{}, config)); err == nil || !strings.Contains(err.Error(), want) {

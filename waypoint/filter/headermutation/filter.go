@@ -33,7 +33,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 
 	rulesv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
-	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/header_mutation/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
@@ -93,9 +92,6 @@ func compile(field string, list []*rulesv3.HeaderMutation, o format.Options) ([]
 }
 
 func compileOne(c *rulesv3.HeaderMutation, o format.Options) (mutation, error) {
-	if err := c.Validate(); err != nil {
-		return mutation{}, err
-	}
 	switch a := c.GetAction().(type) {
 	case *rulesv3.HeaderMutation_Remove:
 		name := strings.ToLower(a.Remove)
@@ -111,9 +107,6 @@ func compileOne(c *rulesv3.HeaderMutation, o format.Options) (mutation, error) {
 		}
 		if a.Append.GetAppend() != nil { //nolint:staticcheck // deprecated, and not to be passed over
 			return m, errors.New("append.append: not supported; use append_action")
-		}
-		if m.Action < 0 || m.Action > corev3.HeaderValueOption_OVERWRITE_IF_EXISTS {
-			return m, fmt.Errorf("append.append_action: unknown value %d", m.Action)
 		}
 		text := a.Append.GetHeader().GetValue()
 		if raw := a.Append.GetHeader().GetRawValue(); len(raw) > 0 {

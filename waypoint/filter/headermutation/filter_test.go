@@ -130,6 +130,8 @@ func TestRefused(t *testing.T) {
 		`{"request_mutations":[{"append":{"append":true,"header":{"key":"a","value":"b"}}}]}`:          "append_action",
 		`{"request_mutations":[{"remove_on_match":{"key_matcher":{"safe_regex":{"regex":"("}}}}]}`:     "remove_on_match",
 
+		`{"request_mutations":[{"append":{"append_action":9,"header":{"key":"a"}}}]}`: "AppendAction",
+
 		`{"request_mutations":[{}]}`:                       "RequestMutations[0]",
 		`{"query_parameter_mutations":[{"remove":"a"}]}`:   "query_parameter_mutations",
 		`{"response_trailers_mutations":[{"remove":"a"}]}`: "response_trailers_mutations",

@@ -110,9 +110,6 @@ func compile(field string, list []*commonv3.FilterStateValue, o format.Options) 
 
 func compileOne(v *commonv3.FilterStateValue, o format.Options) (entry, error) {
 	e := entry{key: v.GetObjectKey(), skipEmpty: v.GetSkipIfEmpty()}
-	if e.key == "" {
-		return e, errors.New("object_key: is empty")
-	}
 	factory := v.GetFactoryKey()
 	if factory == "" {
 		factory = e.key

@@ -167,6 +167,7 @@ func TestRefused(t *testing.T) {
 		`{"on_request_headers":[{"object_key":"k","factory_key":"envoy.string","format_string":{"json_format":{"a":"b"}}}]}`:                    "json_format",
 		`{"on_request_headers":[{"object_key":"k","factory_key":"envoy.string","format_string":{"text_format":"%NO_SUCH%"}}]}`:                  "NO_SUCH",
 		`{"on_request_headers":[{"object_key":"k","factory_key":"envoy.string","format_string":{"text_format":"%CEL(request.pth)%"}}]}`:         "CEL",
+		`{"on_request_headers":[{"object_key":"","factory_key":"envoy.string","format_string":{"text_format":"x"}}]}`:                           "ObjectKey",
 		`{"on_request_headers":[{"object_key":"k","factory_key":"envoy.string"}]}`:                                                              "Value: value is required",
 		`{"on_request_headers":[{"object_key":"k","factory_key":"envoy.string","format_string":{"text_format_source":{"filename":"/etc/x"}}}]}`: "inline_string",
 	} {
