@@ -1,9 +1,11 @@
-// Package setting reads the values that occur all over Envoy's configuration: those that may be left out, and fractions.
+// Package setting reads the values that occur all over Envoy's configuration: those that may be left out, fractions, and lists.
 //
 // It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
 package setting
 
 import (
+	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -43,4 +45,17 @@ func Fraction(p *typev3.FractionalPercent) (numerator, denominator uint32) {
 		return p.GetNumerator(), 1_000_000
 	}
 	return p.GetNumerator(), 100
+}
+
+// Each compiles the elements of a list, up to the first that fails. where is the format of that one's error, with its index: "rules[%d]: %w".
+func Each[M, C any](where string, list []M, compile func(M) (C, error)) ([]C, error) {
+	out := slices.Grow([]C(nil), len(list))
+	for i, m := range list {
+		c, err := compile(m)
+		if err != nil {
+			return nil, fmt.Errorf(where, i, err)
+		}
+		out = append(out, c)
+	}
+	return out, nil
 }

@@ -27,6 +27,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	admissionv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/admission_control/v3"
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
@@ -68,7 +69,7 @@ func compile(base string, name filter.Named, c *admissionv3.AdmissionControl, st
 		Named: name, off: !consult.Enabled(c.GetEnabled()), http: c.GetSuccessCriteria().GetHttpCriteria().GetHttpSuccessStatus(),
 		grpc:       c.GetSuccessCriteria().GetGrpcCriteria().GetGrpcSuccessStatus(),
 		aggression: max(c.GetAggression().GetDefaultValue(), 1), threshold: defaultThreshold, most: defaultMost, rps: c.GetRpsThreshold().GetDefaultValue(),
-		history:  history{window: defaultWindow},
+		history:  history{window: max(setting.Duration(c.GetSamplingWindow(), defaultWindow).Round(time.Second), time.Second)},
 		rejected: stats.EnvoyCounter(base + "rq_rejected"), succeeded: stats.EnvoyCounter(base + "rq_success"), failed: stats.EnvoyCounter(base + "rq_failure"),
 	}
 	if len(f.grpc) == 0 {
@@ -81,9 +82,6 @@ func compile(base string, name filter.Named, c *admissionv3.AdmissionControl, st
 	}
 	if p := c.GetMaxRejectionProbability(); p != nil {
 		f.most = p.GetDefaultValue().GetValue() / 100
-	}
-	if w := c.GetSamplingWindow(); w != nil {
-		f.history.window = max(w.AsDuration().Round(time.Second), time.Second)
 	}
 	return f, nil
 }

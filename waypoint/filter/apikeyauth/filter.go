@@ -12,6 +12,7 @@
 package apikeyauth
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"errors"
 	"fmt"
@@ -88,9 +89,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		if here.places != nil {
 			s.places = here.places
 		}
-		if here.forward != nil {
-			s.forward = here.forward
-		}
+		s.forward = cmp.Or(here.forward, s.forward)
 	}
 	key := ""
 	for i := 0; i < len(s.places) && key == ""; i++ {

@@ -16,13 +16,14 @@
 package compressor
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 
-	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -169,22 +170,20 @@ func (d *direction) hasType(h *header.Fields) bool {
 // perRoute is a CompressorPerRoute. A nil field is the filter's own.
 type perRoute struct {
 	filter.Noted
-	answers      *bool // whether they are compressed
-	removeAccept *bool
+	answers      *wrapperspb.BoolValue // whether they are compressed
+	removeAccept *wrapperspb.BoolValue
 	coding       *coding
 }
 
 func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
 	r := &perRoute{}
 	if c.GetDisabled() {
-		r.answers = proto.Bool(false)
+		r.answers = wrapperspb.Bool(false)
 	}
 	if over := c.GetOverrides(); over != nil {
 		if d := over.GetResponseDirectionConfig(); d != nil {
-			r.answers = proto.Bool(true)
-			if v := d.GetRemoveAcceptEncodingHeader(); v != nil {
-				r.removeAccept = proto.Bool(v.GetValue())
-			}
+			r.answers = wrapperspb.Bool(true)
+			r.removeAccept = d.GetRemoveAcceptEncodingHeader()
 		}
 		if l := over.GetCompressorLibrary(); l != nil {
 			var err error
@@ -192,7 +191,7 @@ func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
 				return nil, fmt.Errorf("overrides.compressor_library.typed_config: %w", err)
 			}
 			if r.coding == nil {
-				r.answers = proto.Bool(false)
+				r.answers = wrapperspb.Bool(false)
 				r.Noted = append(r.Noted, "overrides.compressor_library: this program has no such library; nothing is compressed")
 			}
 		}
@@ -206,15 +205,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	m := member{filter: f, coding: f.coding, answers: f.response.enabled}
 	remove := f.removeAccept
 	if r, ok := x.PerRoute(f.Name()).(*perRoute); ok {
-		if r.answers != nil {
-			m.answers = *r.answers
-		}
-		if r.removeAccept != nil {
-			remove = *r.removeAccept
-		}
-		if r.coding != nil {
-			m.coding = r.coding
-		}
+		m.answers = setting.Or(r.answers, m.answers)
+		m.coding = cmp.Or(r.coding, m.coding)
+		remove = setting.Or(r.removeAccept, remove)
 	}
 	m.accept, m.accepts = h.Joined("accept-encoding")
 	if m.answers && remove {

@@ -11,11 +11,11 @@ import (
 	"net/http"
 	"time"
 
-	"google.golang.org/protobuf/types/known/durationpb"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	typev3 "github.com/envoyproxy/go-control-plane/envoy/type/v3"
@@ -44,14 +44,6 @@ func Within(ctx context.Context, timeout time.Duration, ask func(ctx context.Con
 		defer stop()
 	}
 	return ask(ctx)
-}
-
-// Duration reads one that may be left out.
-func Duration(d *durationpb.Duration, otherwise time.Duration) time.Duration {
-	if d == nil {
-		return otherwise
-	}
-	return d.AsDuration()
 }
 
 type tooSlow time.Duration
@@ -96,14 +88,8 @@ func NewShare(f *corev3.RuntimeFractionalPercent, otherwise Share) Share {
 
 // ShareOf reads a fraction; nil is none.
 func ShareOf(p *typev3.FractionalPercent) Share {
-	s := Share{uint64(p.GetNumerator()), 100}
-	switch p.GetDenominator() {
-	case typev3.FractionalPercent_TEN_THOUSAND:
-		s.Denominator = 10_000
-	case typev3.FractionalPercent_MILLION:
-		s.Denominator = 1_000_000
-	}
-	return s
+	numerator, denominator := setting.Fraction(p)
+	return Share{uint64(numerator), uint64(denominator)}
 }
 
 // Hits tells whether a request is in the share, by chance.

@@ -38,6 +38,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/rbac"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	authzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
@@ -114,7 +115,7 @@ func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o Options) (*h
 		errorStatus: statusOr(int(c.GetStatusOnError().GetCode()), http.StatusForbidden),
 		tellFailure: c.GetFailureModeAllowHeaderAdd(),
 		strict:      c.GetValidateMutations(), reroute: c.GetClearRouteCache(), rerouteFor: set(c.GetClearRouteCacheHeaders()),
-		keepNoData:  c.GetEnableDynamicMetadataIngestion() != nil && !c.GetEnableDynamicMetadataIngestion().GetValue(),
+		keepNoData:  !setting.Or(c.GetEnableDynamicMetadataIngestion(), true),
 		longestBody: int(c.GetMaxDeniedResponseBodyBytes()),
 		count:       newCounters(o.Stats, base, c.GetStatPrefix()),
 	}

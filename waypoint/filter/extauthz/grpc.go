@@ -9,6 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
@@ -24,7 +25,7 @@ const method = "/envoy.service.auth.v3.Authorization/Check"
 
 func newGRPCService(c *corev3.GrpcService) (*grpcService, error) {
 	s, err := rpc.NewService(c)
-	return &grpcService{s, consult.Duration(c.GetTimeout(), defaultTimeout)}, wrap("grpc_service", err)
+	return &grpcService{s, setting.Duration(c.GetTimeout(), defaultTimeout)}, wrap("grpc_service", err)
 }
 
 func (s *grpcService) name() string { return s.Cluster }

@@ -45,6 +45,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	rulesv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
@@ -123,7 +124,7 @@ func compile(base string, name filter.Named, c *extprocv3.ExternalProcessor, o O
 		errorStatus: http.StatusInternalServerError, early: c.GetSendBodyWithoutWaitingForHeaderResponse(), observes: c.GetObservabilityMode(),
 		noReplies: c.GetDisableImmediateResponse(), keepLength: c.GetAllowContentLengthHeader(), overrides: c.GetAllowModeOverride(),
 		rerouting: c.GetRouteCacheAction(),
-		timeout:   consult.Duration(c.GetMessageTimeout(), defaultTimeout), deferred: consult.Duration(c.GetDeferredCloseTimeout(), defaultDeferred),
+		timeout:   setting.Duration(c.GetMessageTimeout(), defaultTimeout), deferred: setting.Duration(c.GetDeferredCloseTimeout(), defaultDeferred),
 		settings: settings{
 			failOpen: c.GetFailureModeAllow(), tell: c.GetMetadataOptions().GetForwardingNamespaces().GetUntyped(),
 			take: c.GetMetadataOptions().GetReceivingNamespaces().GetUntyped(),
@@ -265,9 +266,7 @@ func (r *perRoute) overrule(s *settings) {
 		s.mode = r.compiled.mode
 	}
 	s.service = cmp.Or(r.compiled.service, s.service)
-	if a := r.over.GetFailureModeAllow(); a != nil {
-		s.failOpen = a.GetValue()
-	}
+	s.failOpen = setting.Or(r.over.GetFailureModeAllow(), s.failOpen)
 	if n := r.over.GetMetadataOptions().GetForwardingNamespaces(); n != nil {
 		s.tell = n.GetUntyped()
 	}

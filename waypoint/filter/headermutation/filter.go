@@ -31,6 +31,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	rulesv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
 	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/header_mutation/v3"
@@ -65,11 +66,12 @@ func compileAll(m *mutationv3.Mutations, o format.Options) (*mutations, error) {
 			return nil, fmt.Errorf("mutations.%s: not supported", field.name)
 		}
 	}
-	request, err := compile("request_mutations", m.GetRequestMutations(), o)
+	one := func(c *rulesv3.HeaderMutation) (mutation, error) { return compileOne(c, o) }
+	request, err := setting.Each("mutations.request_mutations[%d].%w", m.GetRequestMutations(), one)
 	if err != nil {
 		return nil, err
 	}
-	response, err := compile("response_mutations", m.GetResponseMutations(), o)
+	response, err := setting.Each("mutations.response_mutations[%d].%w", m.GetResponseMutations(), one)
 	return &mutations{request, response}, err
 }
 
@@ -77,18 +79,6 @@ func compileAll(m *mutationv3.Mutations, o format.Options) (*mutations, error) {
 type mutation struct {
 	route.HeaderAdd
 	names *route.Names // in the place of Name
-}
-
-func compile(field string, list []*rulesv3.HeaderMutation, o format.Options) ([]mutation, error) {
-	var steps []mutation
-	for i, c := range list {
-		m, err := compileOne(c, o)
-		if err != nil {
-			return nil, fmt.Errorf("mutations.%s[%d].%w", field, i, err)
-		}
-		steps = append(steps, m)
-	}
-	return steps, nil
 }
 
 func compileOne(c *rulesv3.HeaderMutation, o format.Options) (mutation, error) {

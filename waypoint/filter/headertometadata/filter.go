@@ -13,6 +13,7 @@
 package headertometadata
 
 import (
+	"cmp"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -28,6 +29,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 )
 
 // namespace is where values go of rules that name none (Envoy's name of the filter, whatever the chain calls it).
@@ -69,21 +71,12 @@ type entry struct {
 }
 
 func compile(c *configv3.Config) (*rules, error) {
-	out := &rules{}
-	for _, side := range []struct {
-		name string
-		from []*configv3.Config_Rule
-		into *[]rule
-	}{{"request_rules", c.GetRequestRules(), &out.request}, {"response_rules", c.GetResponseRules(), &out.response}} {
-		for i, r := range side.from {
-			one, err := compileRule(r)
-			if err != nil {
-				return nil, fmt.Errorf("%s[%d]: %w", side.name, i, err)
-			}
-			*side.into = append(*side.into, one)
-		}
+	request, err := setting.Each("request_rules[%d]: %w", c.GetRequestRules(), compileRule)
+	if err != nil {
+		return nil, err
 	}
-	return out, nil
+	response, err := setting.Each("response_rules[%d]: %w", c.GetResponseRules(), compileRule)
+	return &rules{request, response}, err
 }
 
 func compileRule(c *configv3.Config_Rule) (rule, error) {
@@ -110,10 +103,8 @@ func compileEntry(c *configv3.Config_KeyValuePair) (*entry, error) {
 	if c == nil {
 		return nil, nil //nolint:nilnil // nothing is written
 	}
-	e := &entry{namespace: c.GetMetadataNamespace(), key: c.GetKey(), value: c.GetValue(), kind: c.GetType(), base64: c.GetEncode() == configv3.Config_BASE64}
-	if e.namespace == "" {
-		e.namespace = namespace
-	}
+	e := &entry{key: c.GetKey(), value: c.GetValue(), kind: c.GetType(), base64: c.GetEncode() == configv3.Config_BASE64}
+	e.namespace = cmp.Or(c.GetMetadataNamespace(), namespace)
 	if rewrite := c.GetRegexValueRewrite(); rewrite != nil {
 		if e.value != "" {
 			return nil, errors.New("value and regex_value_rewrite do not go together")

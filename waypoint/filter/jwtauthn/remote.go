@@ -17,6 +17,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )
@@ -52,29 +53,16 @@ func newSource(c *jwtv3.RemoteJwks) (s source, err error) {
 	}
 	s = source{
 		cluster: c.GetHttpUri().GetCluster(), scheme: at.Scheme, authority: at.Host, path: at.RequestURI(),
-		timeout: c.GetHttpUri().GetTimeout().AsDuration(), life: defaultLife, pause: defaultPause, background: c.GetAsyncFetch() != nil,
+		timeout: c.GetHttpUri().GetTimeout().AsDuration(), life: setting.Duration(c.GetCacheDuration(), defaultLife),
+		background: c.GetAsyncFetch() != nil, pause: max(setting.Duration(c.GetAsyncFetch().GetFailedRefetchDuration(), defaultPause), time.Millisecond),
 	}
 	if s.timeout <= 0 {
 		s.timeout = defaultTimeout
 	}
-	if d := c.GetCacheDuration(); d != nil {
-		s.life = d.AsDuration()
-	}
-	if d := c.GetAsyncFetch().GetFailedRefetchDuration(); d != nil {
-		s.pause = max(d.AsDuration(), time.Millisecond)
-	}
-	if r := c.GetRetryPolicy(); r != nil {
-		s.retries, s.firstWait = 1, time.Second // Envoy's defaults
-		if n := r.GetNumRetries(); n != nil {
-			s.retries = n.GetValue()
-		}
-		if d := r.GetRetryBackOff().GetBaseInterval(); d != nil {
-			s.firstWait = max(d.AsDuration(), time.Millisecond)
-		}
-		s.longestWait = 10 * s.firstWait
-		if d := r.GetRetryBackOff().GetMaxInterval(); d != nil {
-			s.longestWait = max(d.AsDuration(), s.firstWait)
-		}
+	if r := c.GetRetryPolicy(); r != nil { // with Envoy's defaults
+		s.retries = setting.Or(r.GetNumRetries(), 1)
+		s.firstWait = max(setting.Duration(r.GetRetryBackOff().GetBaseInterval(), time.Second), time.Millisecond)
+		s.longestWait = max(setting.Duration(r.GetRetryBackOff().GetMaxInterval(), 10*s.firstWait), s.firstWait)
 	}
 	return s, nil
 }

@@ -8,6 +8,8 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
+
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )
 
@@ -65,15 +67,8 @@ func (f *httpFilter) requireProvider(name string, only []string) (requirement, e
 	return requirement{need: oneProvider, provider: p, audiences: newAudiences(only)}, nil
 }
 
-func (f *httpFilter) compileRequirements(list []*jwtv3.JwtRequirement) (out []requirement, err error) {
-	for i, c := range list {
-		r, err := f.compileRequirement(c)
-		if err != nil {
-			return nil, fmt.Errorf("requirements[%d]: %w", i, err)
-		}
-		out = append(out, r)
-	}
-	return out, nil
+func (f *httpFilter) compileRequirements(list []*jwtv3.JwtRequirement) ([]requirement, error) {
+	return setting.Each("requirements[%d]: %w", list, f.compileRequirement)
 }
 
 // compileAny takes out the parts that only allow something: they say what a token that is missing, or that all others refuse, means.

@@ -31,6 +31,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
@@ -54,7 +55,7 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] {
 	stats := newOwnStats(o.Stats)
 	out := filter.Of(func(name filter.Named, c *luav3.Lua) (filter.HTTP, error) {
 		f := &httpFilter{
-			Named: name, o: o, stats: stats, context: c.GetFilterContext(), clearRoute: c.GetClearRouteCache() == nil || c.GetClearRouteCache().GetValue(), named: map[string]*code{},
+			Named: name, o: o, stats: stats, context: c.GetFilterContext(), clearRoute: setting.Or(c.GetClearRouteCache(), true), named: map[string]*code{},
 			executions: o.Stats.Counter("http.lua.executions"), errors: o.Stats.Counter("http.lua.errors"),
 		}
 		return f, f.compile(c, known)

@@ -1,6 +1,7 @@
 package peermetadata
 
 import (
+	"cmp"
 	"strings"
 	"sync"
 
@@ -37,24 +38,16 @@ func ParseBaggage(s string) *telemetry.Peer {
 		// One of the two says both, unless the other is there too.
 		case "service.name":
 			p.CanonicalService = value
-			if p.App == "" {
-				p.App = value
-			}
+			p.App = cmp.Or(p.App, value)
 		case "app.name":
 			p.App = value
-			if p.CanonicalService == "" {
-				p.CanonicalService = value
-			}
+			p.CanonicalService = cmp.Or(p.CanonicalService, value)
 		case "service.version":
 			p.CanonicalRevision = value
-			if p.Version == "" {
-				p.Version = value
-			}
+			p.Version = cmp.Or(p.Version, value)
 		case "app.version":
 			p.Version = value
-			if p.CanonicalRevision == "" {
-				p.CanonicalRevision = value
-			}
+			p.CanonicalRevision = cmp.Or(p.CanonicalRevision, value)
 		}
 	}
 	if p == (telemetry.Peer{}) {

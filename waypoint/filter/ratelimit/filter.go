@@ -36,6 +36,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	limitv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ratelimit/v3"
@@ -64,7 +65,7 @@ const defaultTimeout = 20 * time.Millisecond
 
 func compile(name filter.Named, c *limitv3.RateLimit, o Options) (filter.HTTP, error) {
 	f := &httpFilter{
-		Options: o, Named: name, domain: c.GetDomain(), stage: c.GetStage(), requests: c.GetRequestType(), timeout: consult.Duration(c.GetTimeout(), defaultTimeout),
+		Options: o, Named: name, domain: c.GetDomain(), stage: c.GetStage(), requests: c.GetRequestType(), timeout: setting.Duration(c.GetTimeout(), defaultTimeout),
 		enabled: consult.NewShare(c.GetFilterEnabled(), consult.All), enforced: consult.NewShare(c.GetFilterEnforced(), consult.All),
 		status: http.StatusTooManyRequests, errorStatus: cmp.Or(int(c.GetStatusOnError().GetCode()), http.StatusInternalServerError),
 		tellLimit: c.GetEnableXRatelimitHeaders() == limitv3.RateLimit_DRAFT_VERSION_03, retryAfter: c.GetEnableRetryAfterHeader(),

@@ -40,9 +40,7 @@ func (f *httpFilter) describe(x *filter.Exchange, done bool) (q question) {
 	own, hosts := f.limits, route.HostLimitsIfNone
 	if here, ok := x.PerRoute(f.Name()).(*perRoute); ok {
 		hosts = here.hostLimits
-		if here.domain != "" {
-			q.domain = here.domain
-		}
+		q.domain = cmp.Or(here.domain, q.domain)
 		if len(here.limits) > 0 {
 			own = here.limits
 		}

@@ -23,6 +23,7 @@
 package setfilterstate
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -33,6 +34,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	commonv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/set_filter_state/v3"
 	httpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/set_filter_state/v3"
@@ -42,7 +44,7 @@ import (
 // HTTP returns the compiler of the HTTP filter.
 func HTTP(o format.Options) filter.Compiler[filter.HTTP] {
 	return filter.Of(func(name filter.Named, c *httpv3.Config) (filter.HTTP, error) {
-		entries, err := compile("on_request_headers", c.GetOnRequestHeaders(), o)
+		entries, err := compile("on_request_headers[%d].%w", c.GetOnRequestHeaders(), o)
 		if err != nil {
 			return nil, err
 		}
@@ -56,11 +58,11 @@ func Network(o format.Options) filter.Compiler[filter.Network] {
 		if len(c.GetOnDownstreamData()) > 0 {
 			return nil, errors.New("on_downstream_data: not supported; use on_new_connection")
 		}
-		entries, err := compile("on_new_connection", c.GetOnNewConnection(), o)
+		entries, err := compile("on_new_connection[%d].%w", c.GetOnNewConnection(), o)
 		if err != nil {
 			return nil, err
 		}
-		handshake, err := compile("on_downstream_tls_handshake", c.GetOnDownstreamTlsHandshake(), o)
+		handshake, err := compile("on_downstream_tls_handshake[%d].%w", c.GetOnDownstreamTlsHandshake(), o)
 		if err != nil {
 			return nil, err
 		}
@@ -96,24 +98,14 @@ type entry struct {
 	skipEmpty bool
 }
 
-func compile(field string, list []*commonv3.FilterStateValue, o format.Options) ([]entry, error) {
-	var entries []entry
-	for i, v := range list {
-		e, err := compileOne(v, o)
-		if err != nil {
-			return nil, fmt.Errorf("%s[%d].%w", field, i, err)
-		}
-		entries = append(entries, e)
-	}
-	return entries, nil
+// compile compiles a list of values; where is that of [setting.Each].
+func compile(where string, list []*commonv3.FilterStateValue, o format.Options) ([]entry, error) {
+	return setting.Each(where, list, func(v *commonv3.FilterStateValue) (entry, error) { return compileOne(v, o) })
 }
 
 func compileOne(v *commonv3.FilterStateValue, o format.Options) (entry, error) {
 	e := entry{key: v.GetObjectKey(), skipEmpty: v.GetSkipIfEmpty()}
-	factory := v.GetFactoryKey()
-	if factory == "" {
-		factory = e.key
-	}
+	factory := cmp.Or(v.GetFactoryKey(), e.key)
 	switch {
 	case addressKeys[factory]:
 		e.address = true

@@ -17,6 +17,7 @@
 package wasm
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"runtime"
@@ -202,10 +203,7 @@ func Network() filter.Compiler[filter.Network] {
 
 // called is the plugin's name for people.
 func called(name string, plugin *wasmv3.PluginConfig) string {
-	if plugin.GetName() != "" {
-		name = plugin.GetName()
-	}
-	name, _, _ = strings.Cut(name, "~") // behind it istiod says of what kind the manifest was
+	name, _, _ = strings.Cut(cmp.Or(plugin.GetName(), name), "~") // behind it istiod says of what kind the manifest was
 	return name
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/andybalholm/brotli"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/compressor"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	brotliv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/compression/brotli/compressor/v3"
 )
@@ -35,13 +36,7 @@ func compile(config proto.Message) (compressor.Settings, error) {
 	if !ok {
 		return compressor.Settings{}, errors.New("not a Brotli")
 	}
-	o := brotli.WriterOptions{Quality: defaultQuality, LGWin: defaultWindow}
-	if q := c.GetQuality(); q != nil {
-		o.Quality = int(q.GetValue())
-	}
-	if w := c.GetWindowBits(); w != nil {
-		o.LGWin = int(w.GetValue())
-	}
+	o := brotli.WriterOptions{Quality: int(setting.Or(c.GetQuality(), defaultQuality)), LGWin: int(setting.Or(c.GetWindowBits(), defaultWindow))}
 	return compressor.Settings{
 		New:    func(w io.Writer) compressor.Writer { return brotli.NewWriterOptions(w, o) },
 		Memory: 4<<20 + 4<<o.LGWin, // more than was measured for any quality
