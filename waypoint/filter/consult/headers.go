@@ -39,6 +39,19 @@ func AppendLine(lines []string, name, value string) []string {
 	return lines
 }
 
+// RetryAfter adds the header retry-after to such a list, unless it has one. 0 seconds: nobody knows when.
+func RetryAfter(lines []string, seconds int64) []string {
+	for i := 0; i < len(lines); i += 2 {
+		if lines[i] == "retry-after" {
+			return lines
+		}
+	}
+	if seconds > 0 {
+		lines = append(lines, "retry-after", strconv.FormatInt(seconds, 10))
+	}
+	return lines
+}
+
 // Text is the value of a header that a service adds.
 func Text(h *corev3.HeaderValue) string {
 	if h.GetValue() == "" {

@@ -61,23 +61,16 @@ func (b *bucket) fill(now time.Duration) {
 	}
 }
 
-// left is the number of whole tokens.
-func (b *bucket) left(now time.Duration) uint64 {
+// look returns the number of whole tokens, and in how many seconds there is one.
+func (b *bucket) look(now time.Duration) (left uint64, seconds int64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.fill(now)
-	return uint64(b.tokens + rounding)
-}
-
-// next is how long it takes until there is a token.
-func (b *bucket) next(now time.Duration) time.Duration {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.fill(now)
-	if b.tokens+rounding >= 1 {
-		return 0
+	if left = uint64(b.tokens + rounding); left > 0 {
+		return left, 0
 	}
-	return time.Duration((1 - b.tokens) / b.rate)
+	next := time.Duration((1 - b.tokens) / b.rate)
+	return 0, int64((next + time.Second - 1) / time.Second)
 }
 
 // full tells whether the bucket was, at an earlier moment, as a new one would be, and has not been used since.

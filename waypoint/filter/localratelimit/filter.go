@@ -267,15 +267,9 @@ func (s *settings) headers(x *filter.Exchange, b *bucket, now time.Duration) []s
 	if !s.retryAfter || s.status != http.StatusTooManyRequests || b == nil {
 		return list
 	}
-	for i := 0; i < len(list); i += 2 {
-		if list[i] == "retry-after" {
-			return list
-		}
-	}
-	return append(list, "retry-after", strconv.FormatInt(max(seconds(b.next(now)), 1), 10))
+	_, seconds := b.look(now)
+	return consult.RetryAfter(list, max(seconds, 1))
 }
-
-func seconds(d time.Duration) int64 { return int64((d + time.Second - 1) / time.Second) }
 
 // Response tells the client of its limit.
 func (f *httpFilter) Response(x *filter.Exchange) {
@@ -283,8 +277,9 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 	if !ok {
 		return
 	}
-	now, h := f.now(), &x.Response.Fields
+	left, seconds := b.look(f.now())
+	h := &x.Response.Fields
 	h.Append("x-ratelimit-limit", strconv.FormatUint(uint64(b.max), 10))
-	h.Append("x-ratelimit-remaining", strconv.FormatUint(b.left(now), 10))
-	h.Append("x-ratelimit-reset", strconv.FormatInt(seconds(b.next(now)), 10))
+	h.Append("x-ratelimit-remaining", strconv.FormatUint(left, 10))
+	h.Append("x-ratelimit-reset", strconv.FormatInt(seconds, 10))
 }

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"container/list"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
@@ -48,7 +48,7 @@ func (p *plan) addLimits(list []*ratelimitv3.LocalRateLimitDescriptor) error {
 		}
 		key := string(appendKey(nil, l.entries))
 		if _, twice := p.exact[key]; twice {
-			return fmt.Errorf("descriptors[%d]: %w", i, errors.New("these entries are there twice"))
+			return fmt.Errorf("descriptors[%d]: these entries are there twice", i)
 		}
 		p.exact[key] = i // a wildcard, too, so that it is found when it comes again; no request has such a value
 		if l.wild {
@@ -78,12 +78,14 @@ func (l *limit) matches(entries []route.DescriptorEntry) bool {
 // limiter is the state that goes with a plan. A limit has its bucket from the first request that it is for: until then it would be full.
 type limiter struct {
 	*plan
-	*weight
 	all *bucket
 
 	mu   sync.Mutex
 	each map[int]*bucket // of limits
 	wild map[int]*kinds  // of those with a value that may be any
+	// bytes is what the limiter takes in memory. It counts in total as long as the place has the limiter.
+	bytes int
+	total *atomic.Int64 // nil: nobody counts, or not any more
 }
 
 // What state takes in memory, some of it in maps.
@@ -93,13 +95,29 @@ const (
 	kindBytes    = 250 // and its key
 )
 
-func newLimiter(p *plan, now time.Duration, w *weight) *limiter {
-	l := &limiter{plan: p, weight: w}
+func newLimiter(p *plan, now time.Duration, total *atomic.Int64) *limiter {
+	l := &limiter{plan: p, total: total}
 	if p.all != nil {
 		l.all = newBucket(*p.all, now)
 	}
-	w.add(limiterBytes)
+	l.add(limiterBytes)
 	return l
+}
+
+// add counts memory. mu is held, unless the limiter is new.
+func (l *limiter) add(n int) {
+	if l.total != nil {
+		l.bytes += n
+		l.total.Add(int64(n))
+	}
+}
+
+// end takes the limiter off the place's count.
+func (l *limiter) end() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.add(-l.bytes)
+	l.total = nil
 }
 
 // bucket returns that of a limit without a value that may be any.
@@ -118,8 +136,19 @@ func (l *limiter) bucket(i int, now time.Duration) *bucket {
 	return b
 }
 
-// kinds returns the buckets of a limit with a value that may be any.
-func (l *limiter) kinds(i int) *kinds {
+// kinds are the buckets of a limit with a value that may be any: one for each value, for those that came last.
+type kinds struct {
+	byKey  map[string]*list.Element
+	recent list.List // of kind, the last one first
+}
+
+type kind struct {
+	key string
+	*bucket
+}
+
+// bucketFor returns the bucket that such a limit has for the entries of a request, by their key.
+func (l *limiter) bucketFor(i int, key []byte, now time.Duration) *bucket {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	k := l.wild[i]
@@ -127,11 +156,23 @@ func (l *limiter) kinds(i int) *kinds {
 		if l.wild == nil {
 			l.wild = map[int]*kinds{}
 		}
-		k = &kinds{weight: l.weight, byKey: map[string]*list.Element{}}
+		k = &kinds{byKey: map[string]*list.Element{}}
 		l.wild[i] = k
 		l.add(kindBytes)
 	}
-	return k
+	if e := k.byKey[string(key)]; e != nil {
+		k.recent.MoveToFront(e)
+		return e.Value.(*kind).bucket
+	}
+	b := &kind{string(key), newBucket(l.limits[i].size, now)}
+	k.byKey[b.key] = k.recent.PushFront(b)
+	l.add(kindBytes + len(b.key))
+	if uint32(k.recent.Len()) > l.maxKinds { //nolint:gosec // it is at most one more
+		old := k.recent.Remove(k.recent.Back()).(*kind).key
+		delete(k.byKey, old)
+		l.add(-kindBytes - len(old))
+	}
+	return b.bucket
 }
 
 // full tells whether all buckets were full at an earlier moment, and have not been used since.
@@ -147,50 +188,10 @@ func (l *limiter) full(then time.Duration) bool {
 		}
 	}
 	for _, k := range l.wild {
-		if !k.full(then) {
-			return false
-		}
-	}
-	return true
-}
-
-// kinds are the buckets of a limit with a value that may be any: one for each value, for those that came last.
-type kinds struct {
-	*weight
-	mu     sync.Mutex
-	byKey  map[string]*list.Element
-	recent list.List // of kind, the last one first
-}
-
-type kind struct {
-	key string
-	*bucket
-}
-
-func (k *kinds) bucket(key []byte, s size, most uint32, now time.Duration) *bucket {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if e := k.byKey[string(key)]; e != nil {
-		k.recent.MoveToFront(e)
-		return e.Value.(*kind).bucket
-	}
-	b := &kind{string(key), newBucket(s, now)}
-	k.byKey[b.key] = k.recent.PushFront(b)
-	k.add(kindBytes + len(b.key))
-	if uint32(k.recent.Len()) > most { //nolint:gosec // it is at most one more
-		old := k.recent.Remove(k.recent.Back()).(*kind).key
-		delete(k.byKey, old)
-		k.add(-kindBytes - len(old))
-	}
-	return b.bucket
-}
-
-func (k *kinds) full(then time.Duration) bool {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	for e := k.recent.Front(); e != nil; e = e.Next() {
-		if !e.Value.(*kind).full(then) {
-			return false
+		for e := k.recent.Front(); e != nil; e = e.Next() {
+			if !e.Value.(*kind).full(then) {
+				return false
+			}
 		}
 	}
 	return true
@@ -215,9 +216,6 @@ type match struct {
 // take counts a request, whose descriptors are given: it takes from the bucket of each that is limited, the slowest first, and then from
 // the bucket for all. The first one that is empty limits it; what was taken by then is gone, as in Envoy.
 func (l *limiter) take(descriptors []route.Descriptor, now time.Duration) verdict {
-	if len(descriptors) == 0 {
-		return l.takeAll(verdict{}, now)
-	}
 	var matches []match
 	for i := range descriptors {
 		if m, ok := l.match(&descriptors[i], now); ok {
@@ -274,7 +272,7 @@ func (l *limiter) match(d *route.Descriptor, now time.Duration) (match, bool) {
 	}
 	for _, i := range l.wilds {
 		if c := &l.limits[i]; c.matches(d.Entries) {
-			m.bucket, m.shadow = l.kinds(i).bucket(key, c.size, l.maxKinds, now), c.shadow
+			m.bucket, m.shadow = l.bucketFor(i, key, now), c.shadow
 			return m, true
 		}
 	}

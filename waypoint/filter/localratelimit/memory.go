@@ -44,32 +44,6 @@ const (
 	mostBytes = 16 << 20
 )
 
-// weight is what a limiter takes in memory. It counts as long as the place has the limiter.
-type weight struct {
-	mu    sync.Mutex
-	of    *atomic.Int64 // nil: nobody counts, or not any more
-	bytes int
-}
-
-func (w *weight) add(n int) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.of != nil {
-		w.bytes += n
-		w.of.Add(int64(n))
-	}
-}
-
-// end takes the limiter off the place's count.
-func (w *weight) end() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.of != nil {
-		w.of.Add(-int64(w.bytes))
-		w.of = nil
-	}
-}
-
 func (p *place) limiter(w whose, plan *plan, now time.Duration) *limiter {
 	p.mu.RLock()
 	l := p.limiters[w]
@@ -85,11 +59,11 @@ func (p *place) limiter(w whose, plan *plan, now time.Duration) *limiter {
 	if l = p.limiters[w]; l != nil {
 		return l
 	}
-	size := &weight{}
+	var total *atomic.Int64
 	if w.conn != 0 {
-		size.of = &p.bytes
+		total = &p.bytes
 	}
-	l = newLimiter(plan, now, size)
+	l = newLimiter(plan, now, total)
 	p.limiters[w] = l
 	return l
 }

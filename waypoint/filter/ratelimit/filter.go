@@ -23,7 +23,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -211,10 +210,8 @@ func (f *httpFilter) concerns(x *filter.Exchange) bool {
 
 func (f *httpFilter) refuse(x *filter.Exchange, a *servicev3.RateLimitResponse, headers []string) filter.Action {
 	headers = append(headers, f.answer.List(x.Record)...)
-	if f.retryAfter && f.status == http.StatusTooManyRequests && !has(headers, "retry-after") {
-		if s := untilReset(a); s > 0 {
-			headers = append(headers, "retry-after", strconv.FormatInt(s, 10))
-		}
+	if f.retryAfter && f.status == http.StatusTooManyRequests {
+		headers = consult.RetryAfter(headers, untilReset(a))
 	}
 	return x.Reply(filter.Reply{
 		Status: f.status, GRPC: f.grpc, Body: string(a.GetRawBody()), Details: "request_rate_limited",

@@ -209,12 +209,3 @@ func untilReset(a *servicev3.RateLimitResponse) (longest int64) {
 	}
 	return longest
 }
-
-func has(headers []string, name string) bool {
-	for i := 0; i < len(headers); i += 2 {
-		if headers[i] == name {
-			return true
-		}
-	}
-	return false
-}
