@@ -37,17 +37,22 @@ const (
 	identity
 	wildcard
 	used
+	overshadowed // another compressor is used
+	reasons
 )
 
 // counters are those of a compressor's answers that go by accept-encoding.
-type counters struct{ noAccept, identity, wildcard, used, overshadowed, notValid, etag *metrics.Counter }
+type counters struct {
+	noAccept, etag *metrics.Counter
+	by             [reasons]*metrics.Counter
+}
 
 func newCounters(stats *metrics.Stats, base string) counters {
 	c := func(name string) *metrics.Counter { return stats.EnvoyCounter(base + name) }
-	return counters{
-		c("no_accept_header"), c("header_identity"), c("header_wildcard"), c("header_compressor_used"), c("header_compressor_overshadowed"),
-		c("header_not_valid"), c("not_compressed_etag"),
-	}
+	return counters{c("no_accept_header"), c("not_compressed_etag"), [reasons]*metrics.Counter{
+		notValid: c("header_not_valid"), identity: c("header_identity"), wildcard: c("header_wildcard"),
+		used: c("header_compressor_used"), overshadowed: c("header_compressor_overshadowed"),
+	}}
 }
 
 var choices = sync.Pool{New: func() any { return new(choice) }}
@@ -103,21 +108,11 @@ func (c *choice) chooses(x *filter.Exchange, m *member) bool {
 		c.made = true
 		c.encoding, c.why = c.choose(x, m.accept)
 	}
-	mine := c.encoding == m.coding.encoding
-	switch c.why {
-	case used:
-		if mine {
-			count.used.Inc()
-		} else {
-			count.overshadowed.Inc()
-		}
-	case identity:
-		count.identity.Inc()
-	case wildcard:
-		count.wildcard.Inc()
-	case notValid:
-		count.notValid.Inc()
+	mine, why := c.encoding == m.coding.encoding, c.why
+	if why == used && !mine {
+		why = overshadowed
 	}
+	count.by[why].Inc()
 	return mine
 }
 

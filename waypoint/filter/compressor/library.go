@@ -1,6 +1,7 @@
 package compressor
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"sync"
@@ -83,15 +84,8 @@ func (o *Options) compile(c *corev3.TypedExtensionConfig) (*coding, error) {
 
 // encoder is a Writer with what it has written last.
 type encoder struct {
-	out output
+	out bytes.Buffer
 	w   Writer
-}
-
-type output struct{ b []byte }
-
-func (o *output) Write(p []byte) (int, error) {
-	o.b = append(o.b, p...)
-	return len(p), nil
 }
 
 // longestPiece is how much a body may keep of what it has written last.
@@ -118,7 +112,7 @@ type body struct {
 
 // Data compresses a piece, whole.
 func (b *body) Data(p []byte, trailers *header.Fields) ([]byte, error) {
-	b.out.b = b.out.b[:0]
+	b.out.Reset()
 	_, err := b.w.Write(p)
 	switch {
 	case err != nil:
@@ -128,6 +122,6 @@ func (b *body) Data(p []byte, trailers *header.Fields) ([]byte, error) {
 		err = b.w.Flush()
 	}
 	b.before.Add(uint64(len(p)))
-	b.after.Add(uint64(len(b.out.b)))
-	return b.out.b, err
+	b.after.Add(uint64(b.out.Len()))
+	return b.out.Bytes(), err
 }

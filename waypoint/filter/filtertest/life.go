@@ -1,7 +1,7 @@
 package filtertest
 
 import (
-	"io"
+	"bytes"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -81,24 +81,16 @@ func (l *Life) TakeBody() filter.Source {
 	if l.Body == nil {
 		return nil
 	}
-	return &whole{rest: l.Body}
+	return &whole{bytes.NewReader(l.Body)}
 }
 
 // GiveBody notes s.
 func (l *Life) GiveBody(s filter.Source) { l.Given = s }
 
 // whole is a body that is there completely.
-type whole struct{ rest []byte }
+type whole struct{ *bytes.Reader }
 
-func (w *whole) Read(p []byte) (int, error) {
-	if len(w.rest) == 0 {
-		return 0, io.EOF
-	}
-	n := copy(p, w.rest)
-	w.rest = w.rest[n:]
-	return n, nil
-}
-func (w *whole) Buffered() (int, bool)   { return len(w.rest), true }
+func (w *whole) Buffered() (int, bool)   { return w.Len(), true }
 func (w *whole) Trailer() *header.Fields { return nil }
 func (w *whole) Close()                  {}
 
