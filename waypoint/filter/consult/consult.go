@@ -36,6 +36,18 @@ func Wait(x *filter.Exchange, timeout time.Duration, ask func(ctx context.Contex
 	return Within(ctx, timeout, ask)
 }
 
+// Await waits for news, or until the client gives up: then the error is ErrGone.
+func Await(x *filter.Exchange, news <-chan struct{}) error {
+	return Wait(x, 0, func(ctx context.Context) error {
+		select {
+		case <-news:
+			return nil
+		case <-ctx.Done():
+			return ErrGone
+		}
+	})
+}
+
 // Within calls ask with a context that ends after timeout (0: never), with a cause that names it, for whoever reads the log.
 func Within(ctx context.Context, timeout time.Duration, ask func(ctx context.Context) error) error {
 	if timeout > 0 {

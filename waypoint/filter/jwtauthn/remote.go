@@ -125,14 +125,7 @@ func (r *remote) wait(x *filter.Exchange, flight <-chan struct{}) error {
 	if flight == nil {
 		return errNoKeys
 	}
-	return consult.Wait(x, 0, func(ctx context.Context) error {
-		select {
-		case <-flight:
-			return nil
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
-	})
+	return consult.Await(x, flight)
 }
 
 // fetch begins a fetch, unless there is one on its way, and returns what is closed at its end. nil: it is too early for another one.

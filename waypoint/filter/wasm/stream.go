@@ -1,7 +1,6 @@
 package wasm
 
 import (
-	"context"
 	"errors"
 	"net/http"
 	"strings"
@@ -122,16 +121,7 @@ func (s *stream) heads(which int, h *message.Head) error {
 	d.head, d.resumed = h, false
 	paused, err := s.show(which, eventsOf[which].head, lines0(h), !s.x.HasBody())
 	if paused {
-		err = s.rest(which, func(woken <-chan struct{}) error {
-			return consult.Wait(s.x, 0, func(ctx context.Context) error {
-				select {
-				case <-woken:
-					return nil
-				case <-ctx.Done():
-					return consult.ErrGone
-				}
-			})
-		})
+		err = s.rest(which, func(woken <-chan struct{}) error { return consult.Await(s.x, woken) })
 	}
 	d.head, d.resumed = nil, false
 	return err
