@@ -49,6 +49,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/lua"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/mongo"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/peermetadata"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/ratelimit"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/rbac"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/setfilterstate"
@@ -97,50 +98,46 @@ func (d *Dependencies) plugins() wasm.Options {
 // Registry returns the list.
 func Registry(d Dependencies) filter.Registry {
 	policy := rbac.Options{Stats: d.Stats, Audit: d.Audit, Decisions: d.Decisions, Denials: d.Denials}
-	routes := route.Options{Format: d.Format, Node: d.Node}
-	services := extauthz.Options{Stats: d.Stats, Clusters: d.Clusters, Routes: routes, Decisions: d.Decisions, Denials: d.Denials, Services: d.Services}
+	parts := proxy.Parts{
+		Stats: d.Stats, Routes: route.Options{Format: d.Format, Node: d.Node}, Clusters: d.Clusters, Services: d.Services,
+		Decisions: d.Decisions, Denials: d.Denials, Log: d.Log,
+	}
 	peers := peermetadata.Options{Peer: d.Peer, Network: d.Network, Baggage: d.Baggage}
 	return filter.Registry{
 		HTTP: map[string]filter.Compiler[filter.HTTP]{
-			"envoy.extensions.filters.http.rbac.v3.RBAC":                               rbac.HTTP(policy),
-			"envoy.extensions.filters.http.set_filter_state.v3.Config":                 setfilterstate.HTTP(d.Format),
-			"io.istio.http.peer_metadata.Config":                                       peermetadata.HTTP(peers),
-			"envoy.extensions.filters.http.grpc_stats.v3.FilterConfig":                 grpcstats.HTTP(),
-			"envoy.extensions.filters.http.grpc_web.v3.GrpcWeb":                        grpcweb.HTTP(),
-			"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder": grpcjson.HTTP(),
-			"envoy.extensions.filters.http.compressor.v3.Compressor":                   compressor.HTTP(compressor.Options{Stats: d.Stats, Libraries: d.Compression}),
-			"envoy.extensions.filters.http.fault.v3.HTTPFault":                         fault.HTTP(d.Stats),
-			"envoy.extensions.filters.http.cors.v3.Cors":                               cors.HTTP(d.Stats),
-			"envoy.extensions.filters.http.header_mutation.v3.HeaderMutation":          headermutation.HTTP(d.Format),
-			"envoy.extensions.filters.http.header_to_metadata.v3.Config":               headertometadata.HTTP(),
-			"envoy.extensions.filters.http.buffer.v3.Buffer":                           buffer.HTTP(),
-			"envoy.extensions.filters.http.body_size_limit.v3.BodySizeLimit":           bodysizelimit.HTTP(),
-			"envoy.extensions.filters.http.basic_auth.v3.BasicAuth":                    basicauth.HTTP(d.Stats),
-			"envoy.extensions.filters.http.api_key_auth.v3.ApiKeyAuth":                 apikeyauth.HTTP(d.Stats),
-			"envoy.extensions.filters.http.csrf.v3.CsrfPolicy":                         csrf.HTTP(d.Stats),
-			"envoy.extensions.filters.http.set_metadata.v3.Config":                     setmetadata.HTTP(d.Stats),
-			"envoy.extensions.filters.http.json_to_metadata.v3.JsonToMetadata":         jsontometadata.HTTP(d.Stats),
-			"envoy.extensions.filters.http.ip_tagging.v3.IPTagging":                    iptagging.HTTP(d.Stats),
-			"envoy.extensions.filters.http.lua.v3.Lua":                                 lua.HTTP(lua.Options{Stats: d.Stats, Clusters: d.Clusters, Log: d.Log}),
-			"envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit":          localratelimit.HTTP(localratelimit.Options{Stats: d.Stats, Routes: routes}),
-			"envoy.extensions.filters.http.ratelimit.v3.RateLimit": ratelimit.HTTP(ratelimit.Options{
-				Stats: d.Stats, Clusters: d.Clusters, Routes: routes, Services: d.Services,
-			}),
-			"envoy.extensions.filters.http.ext_authz.v3.ExtAuthz":                       extauthz.HTTP(services),
+			"envoy.extensions.filters.http.rbac.v3.RBAC":                                rbac.HTTP(policy),
+			"envoy.extensions.filters.http.set_filter_state.v3.Config":                  setfilterstate.HTTP(d.Format),
+			"io.istio.http.peer_metadata.Config":                                        peermetadata.HTTP(peers),
+			"envoy.extensions.filters.http.grpc_stats.v3.FilterConfig":                  grpcstats.HTTP(),
+			"envoy.extensions.filters.http.grpc_web.v3.GrpcWeb":                         grpcweb.HTTP(),
+			"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder":  grpcjson.HTTP(),
+			"envoy.extensions.filters.http.compressor.v3.Compressor":                    compressor.HTTP(compressor.Options{Stats: d.Stats, Libraries: d.Compression}),
+			"envoy.extensions.filters.http.fault.v3.HTTPFault":                          fault.HTTP(d.Stats),
+			"envoy.extensions.filters.http.cors.v3.Cors":                                cors.HTTP(d.Stats),
+			"envoy.extensions.filters.http.header_mutation.v3.HeaderMutation":           headermutation.HTTP(d.Format),
+			"envoy.extensions.filters.http.header_to_metadata.v3.Config":                headertometadata.HTTP(),
+			"envoy.extensions.filters.http.buffer.v3.Buffer":                            buffer.HTTP(),
+			"envoy.extensions.filters.http.body_size_limit.v3.BodySizeLimit":            bodysizelimit.HTTP(),
+			"envoy.extensions.filters.http.basic_auth.v3.BasicAuth":                     basicauth.HTTP(d.Stats),
+			"envoy.extensions.filters.http.api_key_auth.v3.ApiKeyAuth":                  apikeyauth.HTTP(d.Stats),
+			"envoy.extensions.filters.http.csrf.v3.CsrfPolicy":                          csrf.HTTP(d.Stats),
+			"envoy.extensions.filters.http.set_metadata.v3.Config":                      setmetadata.HTTP(d.Stats),
+			"envoy.extensions.filters.http.json_to_metadata.v3.JsonToMetadata":          jsontometadata.HTTP(d.Stats),
+			"envoy.extensions.filters.http.ip_tagging.v3.IPTagging":                     iptagging.HTTP(d.Stats),
+			"envoy.extensions.filters.http.lua.v3.Lua":                                  lua.HTTP(parts),
+			"envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit":           localratelimit.HTTP(parts),
+			"envoy.extensions.filters.http.ratelimit.v3.RateLimit":                      ratelimit.HTTP(parts),
+			"envoy.extensions.filters.http.ext_authz.v3.ExtAuthz":                       extauthz.HTTP(parts),
 			"envoy.extensions.filters.http.admission_control.v3.AdmissionControl":       admissioncontrol.HTTP(d.Stats),
 			"envoy.extensions.filters.http.adaptive_concurrency.v3.AdaptiveConcurrency": adaptiveconcurrency.HTTP(d.Stats),
-			"envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor": extproc.HTTP(extproc.Options{
-				Stats: d.Stats, Clusters: d.Clusters, CEL: d.Format.CEL, Services: d.Services, Log: d.Log,
-			}),
-			"envoy.extensions.filters.http.wasm.v3.Wasm": wasm.HTTP(d.plugins()),
-			"envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication": jwtauthn.HTTP(jwtauthn.Options{
-				Stats: d.Stats, Clusters: d.Clusters, Services: d.Services,
-			}),
+			"envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor":               extproc.HTTP(parts),
+			"envoy.extensions.filters.http.wasm.v3.Wasm":                                wasm.HTTP(d.plugins()),
+			"envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication":              jwtauthn.HTTP(parts),
 			"stats.PluginConfig": stats.HTTP(d.Mesh),
 		},
 		Network: map[string]filter.Compiler[filter.Network]{
 			"envoy.extensions.filters.network.rbac.v3.RBAC":                        rbac.Network(policy),
-			"envoy.extensions.filters.network.ext_authz.v3.ExtAuthz":               extauthz.Network(services),
+			"envoy.extensions.filters.network.ext_authz.v3.ExtAuthz":               extauthz.Network(parts),
 			"envoy.extensions.filters.network.local_ratelimit.v3.LocalRateLimit":   localratelimit.Network(d.Stats),
 			"envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit": connectionlimit.Network(d.Stats),
 			"envoy.extensions.filters.network.set_filter_state.v3.Config":          setfilterstate.Network(d.Format),

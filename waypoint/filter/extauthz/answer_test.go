@@ -12,6 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
 
@@ -23,7 +24,7 @@ func overHTTP(t *testing.T, service http.HandlerFunc, config string) filter.HTTP
 	t.Helper()
 	server := httptest.NewServer(service)
 	t.Cleanup(server.Close)
-	return Build(t, HTTP(Options{Stats: metrics.NewStats(), Clusters: clusters(t, to("http", server.Listener.Addr(), program.UpstreamHTTP1))}), "authz", Parse(t, &authzv3.ExtAuthz{},
+	return Build(t, HTTP(proxy.Parts{Stats: metrics.NewStats(), Clusters: clusters(t, to("http", server.Listener.Addr(), program.UpstreamHTTP1))}), "authz", Parse(t, &authzv3.ExtAuthz{},
 		`{"http_service":{"server_uri":{"uri":"http://a","cluster":"http","timeout":"60s"},"authorization_response":{"allowed_client_headers_on_success":{"patterns":[{"exact":"set-cookie"}]}}}`+config+`}`))
 }
 

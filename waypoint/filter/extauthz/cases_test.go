@@ -29,6 +29,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
@@ -146,7 +147,7 @@ func TestSharedCases(t *testing.T) {
 	go func() { _ = server.Serve(overGRPC) }() // ends with Stop
 	t.Cleanup(server.Stop)
 	go func() { _ = http.Serve(overHTTP, s) }() //nolint:gosec // ends with the listener
-	o := Options{Stats: metrics.NewStats(), Clusters: clusters(t, to("authz", overGRPC.Addr(), program.UpstreamHTTP2), to("authz-http", overHTTP.Addr(), program.UpstreamHTTP1),
+	o := proxy.Parts{Stats: metrics.NewStats(), Clusters: clusters(t, to("authz", overGRPC.Addr(), program.UpstreamHTTP2), to("authz-http", overHTTP.Addr(), program.UpstreamHTTP1),
 		to("closed", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}, program.UpstreamHTTP2))}
 
 	var got strings.Builder

@@ -11,6 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/rbac"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 
@@ -21,7 +22,7 @@ import (
 
 // common is what the filters for requests and for connections have in common.
 type common struct {
-	Options
+	*proxy.Parts
 	filter.Named
 	when     *route.MetadataMatch // filter_enabled_metadata; nil: always
 	failOpen bool
@@ -45,15 +46,12 @@ type configuration interface {
 	GetBootstrapMetadataLabelsKey() string
 }
 
-func newCommon(name filter.Named, c configuration, o Options) (f *common, err error) {
+func newCommon(name filter.Named, c configuration, o *proxy.Parts) (f *common, err error) {
 	if c.GetBootstrapMetadataLabelsKey() != "" {
 		return nil, errors.New("bootstrap_metadata_labels_key: not supported; the service would decide without the labels")
 	}
-	if o.Denials == nil {
-		o.Denials = rbac.NewDenials(nil)
-	}
 	f = &common{
-		Options: o, Named: name, failOpen: c.GetFailureModeAllow(), shadow: c.GetShadowMode(),
+		Parts: o, Named: name, failOpen: c.GetFailureModeAllow(), shadow: c.GetShadowMode(),
 		certificate: c.GetIncludePeerCertificate(), tls: c.GetIncludeTlsSession(), metadata: c.GetMetadataContextNamespaces(),
 	}
 	if m := c.GetFilterEnabledMetadata(); m != nil {

@@ -33,11 +33,9 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
-	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
-	"github.com/gowaypoint/gowaypoint/waypoint/filter/rbac"
-	"github.com/gowaypoint/gowaypoint/waypoint/route"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -50,22 +48,9 @@ const namespace = "envoy.filters.http.ext_authz"
 // defaultTimeout is Envoy's for a call to the service. istiod sends ten minutes unless the provider says otherwise.
 const defaultTimeout = 200 * time.Millisecond
 
-// Options are what the filter takes from the rest of the program.
-type Options struct {
-	Stats *metrics.Stats
-	// Clusters lead to the services.
-	Clusters *cluster.Manager
-	// Routes are for the parts of the configuration that routes have, too.
-	Routes route.Options
-	// Decisions and Denials are told what services decide. nil: nobody is.
-	Decisions *metrics.Decisions
-	Denials   *rbac.Denials
-	// Services is told when the service begins to fail, and when it is well again. nil: nobody is.
-	Services *consult.Services
-}
-
 // HTTP returns the compiler of the HTTP filter.
-func HTTP(o Options) filter.Compiler[filter.HTTP] {
+func HTTP(parts proxy.Parts) filter.Compiler[filter.HTTP] {
+	o := parts.WithDefaults()
 	out := filter.Counting(func(base string, name filter.Named, c *authzv3.ExtAuthz) (filter.HTTP, error) {
 		return compile(base, name, c, o)
 	})
@@ -105,7 +90,7 @@ type httpFilter struct {
 	count counters
 }
 
-func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o Options) (*httpFilter, error) {
+func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *proxy.Parts) (*httpFilter, error) {
 	if v := c.GetTransportApiVersion(); v != corev3.ApiVersion_V3 && c.GetGrpcService() != nil {
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}
@@ -145,7 +130,7 @@ type perRoute struct {
 	service    service       // nil: the filter's
 }
 
-func compileRoute(c *authzv3.ExtAuthzPerRoute, o Options) (any, error) {
+func compileRoute(c *authzv3.ExtAuthzPerRoute, o *proxy.Parts) (any, error) {
 	s := c.GetCheckSettings()
 	r := &perRoute{disabled: c.GetDisabled(), extensions: s.GetContextExtensions(), noBody: s.GetDisableRequestBodyBuffering()}
 	if b := s.GetWithRequestBody(); b != nil {
@@ -169,7 +154,7 @@ type service interface {
 }
 
 // newService compiles the one that is set; nil: neither is.
-func newService(g *corev3.GrpcService, h *authzv3.HttpService, o Options) (s service, notes []string, err error) {
+func newService(g *corev3.GrpcService, h *authzv3.HttpService, o *proxy.Parts) (s service, notes []string, err error) {
 	if g != nil {
 		s, err = newGRPCService(g)
 	} else if h != nil {

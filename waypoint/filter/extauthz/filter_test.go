@@ -23,6 +23,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/rbac"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
 
@@ -58,7 +59,7 @@ func (s *authorizer) Check(ctx context.Context, q *servicev3.CheckRequest) (*ser
 type world struct {
 	t     *testing.T
 	s     *authorizer
-	o     Options
+	o     proxy.Parts
 	stats *metrics.Stats
 }
 
@@ -73,7 +74,7 @@ func newWorld(t *testing.T) *world {
 	servicev3.RegisterAuthorizationServer(server, w.s)
 	go func() { _ = server.Serve(l) }() // ends with Stop
 	t.Cleanup(server.Stop)
-	w.o = Options{Stats: w.stats, Clusters: clusters(t, to("grpc", l.Addr(), program.UpstreamHTTP2), to("http1", l.Addr(), program.UpstreamHTTP1),
+	w.o = proxy.Parts{Stats: w.stats, Clusters: clusters(t, to("grpc", l.Addr(), program.UpstreamHTTP2), to("http1", l.Addr(), program.UpstreamHTTP1),
 		to("closed", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}, program.UpstreamHTTP2))}
 	return w
 }
@@ -222,7 +223,7 @@ func TestDenialWithoutItsBody(t *testing.T) {
 	}))
 	defer server.Close()
 	stats := metrics.NewStats()
-	f := Build(t, HTTP(Options{Stats: stats, Clusters: clusters(t, to("http", server.Listener.Addr(), program.UpstreamHTTP1))}), "authz", Parse(t, &authzv3.ExtAuthz{},
+	f := Build(t, HTTP(proxy.Parts{Stats: stats, Clusters: clusters(t, to("http", server.Listener.Addr(), program.UpstreamHTTP1))}), "authz", Parse(t, &authzv3.ExtAuthz{},
 		`{"http_service":{"server_uri":{"uri":"http://a","cluster":"http","timeout":"60s"}},"failure_mode_allow":true}`))
 	for _, path := range []string{"/long", "/cut"} {
 		x := New("GET", path)

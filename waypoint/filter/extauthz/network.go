@@ -10,6 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/ext_authz/v3"
@@ -21,7 +22,8 @@ import (
 // It asks before anything is dialled, and after all other filters have let the connection pass; Envoy asks at the client's first byte. An open
 // connection is not asked about again. One that a policy concerns only since the configuration has changed is closed instead, so that its
 // client comes again and is asked about.
-func Network(o Options) filter.Compiler[filter.Network] {
+func Network(parts proxy.Parts) filter.Compiler[filter.Network] {
+	o := parts.WithDefaults()
 	return filter.Of(func(name filter.Named, c *networkv3.ExtAuthz) (filter.Network, error) { return newNetwork(name, c, o) })
 }
 
@@ -31,7 +33,7 @@ type networkFilter struct {
 	prefix  string
 }
 
-func newNetwork(name filter.Named, c *networkv3.ExtAuthz, o Options) (_ filter.Network, err error) {
+func newNetwork(name filter.Named, c *networkv3.ExtAuthz, o *proxy.Parts) (_ filter.Network, err error) {
 	if v := c.GetTransportApiVersion(); v != corev3.ApiVersion_V3 {
 		return nil, fmt.Errorf("transport_api_version: must be V3, not %v", v)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 
 	authzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
 	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/ext_authz/v3"
@@ -15,7 +16,7 @@ import (
 
 // A configuration that cannot be honoured makes no filter, so that nobody passes without the question, and the error names the field.
 func TestRefusedConfigurations(t *testing.T) {
-	o := Options{Stats: metrics.NewStats()}
+	o := proxy.Parts{Stats: metrics.NewStats()}
 	const (
 		grpcService = `"transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`
 		httpService = `"server_uri":{"uri":"http://a","cluster":"c","timeout":"1s"}`

@@ -17,6 +17,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
@@ -38,7 +39,7 @@ func serving(t *testing.T, service http.HandlerFunc) *world {
 	server := httptest.NewServer(service)
 	t.Cleanup(server.Close)
 	stats := metrics.NewStats()
-	return &world{t: t, stats: stats, o: Options{Stats: stats, Clusters: clusters(t, to("http", server.Listener.Addr(), program.UpstreamHTTP1))}}
+	return &world{t: t, stats: stats, o: proxy.Parts{Stats: stats, Clusters: clusters(t, to("http", server.Listener.Addr(), program.UpstreamHTTP1))}}
 }
 
 // askAbout has a network filter ask about a connection.
@@ -72,7 +73,7 @@ func TestServiceThatFailsIsAProblem(t *testing.T) {
 
 // A service has the timeout of its configuration, or else Envoy's 200 ms.
 func TestTimeoutOfAService(t *testing.T) {
-	o := Options{Stats: metrics.NewStats()}
+	o := proxy.Parts{Stats: metrics.NewStats()}
 	for field, want := range map[string]time.Duration{``: 200 * time.Millisecond, `,"timeout":"7s"`: 7 * time.Second} {
 		service := `"transport_api_version":"V3","grpc_service":{"envoy_grpc":{"cluster_name":"c"}` + field + `}`
 		f := Build(t, HTTP(o), "authz", Parse(t, &authzv3.ExtAuthz{}, `{`+service+`}`))

@@ -12,6 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -172,7 +173,7 @@ func TestRouteAfterAChange(t *testing.T) {
 
 // More of what makes no filter.
 func TestMoreRefusedConfigurations(t *testing.T) {
-	o := Options{Stats: newWorld(t).stats}
+	o := proxy.Parts{Stats: newWorld(t).stats}
 	for config, want := range map[string]string{
 		`"bootstrap_metadata_labels_key":"labels"`: "bootstrap_metadata_labels_key: ",
 		`"filter_enabled_metadata":{"filter":"f","path":[{"key":"k"}],"value":{"string_match":{"safe_regex":{"regex":"("}}}}`: "filter_enabled_metadata.",

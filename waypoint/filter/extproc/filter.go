@@ -34,15 +34,13 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
-	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
-	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
 	"github.com/gowaypoint/gowaypoint/waypoint/setting"
@@ -57,26 +55,11 @@ const (
 	defaultDeferred = 5 * time.Second
 )
 
-// Options are what the filter takes from the rest of the program.
-type Options struct {
-	Stats *metrics.Stats
-	// Clusters lead to the services.
-	Clusters *cluster.Manager
-	// CEL compiles the attributes that services are told. nil: an environment that knows no node.
-	CEL *cel.Env
-	// Services is told when the service begins to fail, and when it is well again. nil: nobody is.
-	Services *consult.Services
-	// Log gets what few need to know. nil: silence.
-	Log *slog.Logger
-}
-
 // HTTP returns the compiler.
-func HTTP(o Options) filter.Compiler[filter.HTTP] {
-	if o.Log == nil {
-		o.Log = slog.New(slog.DiscardHandler)
-	}
-	if o.CEL == nil {
-		o.CEL = cel.NewEnv(nil)
+func HTTP(parts proxy.Parts) filter.Compiler[filter.HTTP] {
+	o := parts.WithDefaults()
+	if o.Routes.Format.CEL == nil { // attributes are compiled in an environment that knows no node
+		o.Routes.Format.CEL = cel.NewEnv(nil)
 	}
 	out := filter.Counting(func(base string, name filter.Named, c *extprocv3.ExternalProcessor) (filter.HTTP, error) {
 		return compile(base, name, c, o)
@@ -96,7 +79,7 @@ type settings struct {
 }
 
 type httpFilter struct {
-	Options
+	*proxy.Parts
 	settings
 	filter.Named
 	filter.Noted
@@ -118,9 +101,9 @@ type httpFilter struct {
 	count func(what string)
 }
 
-func compile(base string, name filter.Named, c *extprocv3.ExternalProcessor, o Options) (*httpFilter, error) {
+func compile(base string, name filter.Named, c *extprocv3.ExternalProcessor, o *proxy.Parts) (*httpFilter, error) {
 	f := &httpFilter{
-		Options: o, Named: name, longest: c.GetMaxMessageTimeout().AsDuration(),
+		Parts: o, Named: name, longest: c.GetMaxMessageTimeout().AsDuration(),
 		errorStatus: http.StatusInternalServerError, early: c.GetSendBodyWithoutWaitingForHeaderResponse(), observes: c.GetObservabilityMode(),
 		noReplies: c.GetDisableImmediateResponse(), keepLength: c.GetAllowContentLengthHeader(), overrides: c.GetAllowModeOverride(),
 		rerouting: c.GetRouteCacheAction(),
@@ -192,7 +175,7 @@ func (f *httpFilter) compileRest(base string, c *extprocv3.ExternalProcessor) (e
 	if f.withheld, err = route.CompileNames(forward.GetDisallowedHeaders()); err != nil {
 		return fmt.Errorf("forward_rules.disallowed_headers.%w", err)
 	}
-	if f.attributes, f.Noted, err = newAttributes(f.CEL, c.GetRequestAttributes(), c.GetResponseAttributes()); err != nil {
+	if f.attributes, f.Noted, err = newAttributes(f.Routes.Format.CEL, c.GetRequestAttributes(), c.GetResponseAttributes()); err != nil {
 		return err
 	}
 	base += "ext_proc."
@@ -212,7 +195,7 @@ type perRoute struct {
 	compiled settings
 }
 
-func compileRoute(c *extprocv3.ExtProcPerRoute, o Options) (_ any, err error) {
+func compileRoute(c *extprocv3.ExtProcPerRoute, o *proxy.Parts) (_ any, err error) {
 	r := &perRoute{over: c.GetOverrides(), disabled: c.GetDisabled()}
 	if r.over.GetProcessingRequestModifier() != nil {
 		return nil, errors.New("overrides.processing_request_modifier: not supported; the service would decide by something else")
@@ -228,7 +211,7 @@ func compileRoute(c *extprocv3.ExtProcPerRoute, o Options) (_ any, err error) {
 	for _, h := range r.over.GetGrpcInitialMetadata() {
 		r.initial = append(r.initial, h.GetKey(), consult.Text(h))
 	}
-	r.compiled.attributes, _, err = newAttributes(o.CEL, r.over.GetRequestAttributes(), r.over.GetResponseAttributes())
+	r.compiled.attributes, _, err = newAttributes(o.Routes.Format.CEL, r.over.GetRequestAttributes(), r.over.GetResponseAttributes())
 	return r, err
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
 
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
@@ -91,7 +92,7 @@ func (p *processor) begin(t *testing.T, config string) filter.HTTP {
 		Name: "processor", Protocol: program.UpstreamHTTP2, Limits: program.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
 		Endpoints: []*program.Endpoint{{Key: addr, Display: addr, Address: netip.MustParseAddrPort(addr), Weight: 1, Hops: []program.Hop{{Dial: addr}}}},
 	}}})
-	return Build(t, HTTP(Options{Stats: metrics.NewStats(), Clusters: m}), "processor", Parse(t, &extprocv3.ExternalProcessor{},
+	return Build(t, HTTP(proxy.Parts{Stats: metrics.NewStats(), Clusters: m}), "processor", Parse(t, &extprocv3.ExternalProcessor{},
 		`{"grpc_service":{"envoy_grpc":{"cluster_name":"processor"}},"message_timeout":"20s"`+config+`}`))
 }
 
@@ -198,7 +199,7 @@ func TestRefused(t *testing.T) {
 		`{"http_service":{"http_service":{"http_uri":{"uri":"a","cluster":"a","timeout":"1s"}}},"processing_mode":{"response_body_mode":"BUFFERED"}}`: "heads only",
 		`{"grpc_service":{"envoy_grpc":{"cluster_name":"a"}},"disable_clear_route_cache":true,"route_cache_action":"CLEAR"}`:                          "route_cache_action",
 	} {
-		_, err := HTTP(Options{Stats: metrics.NewStats()}).New("a", Parse(t, &extprocv3.ExternalProcessor{}, config))
+		_, err := HTTP(proxy.Parts{Stats: metrics.NewStats()}).New("a", Parse(t, &extprocv3.ExternalProcessor{}, config))
 		if err == nil || !strings.Contains(err.Error(), why) {
 			t.Errorf("%s: %v, want a word about %s", config, err, why)
 		}
@@ -209,7 +210,7 @@ func TestRefused(t *testing.T) {
 func TestListenerByAddress(t *testing.T) {
 	p := &processor{}
 	clusters := p.begin(t, "").(*httpFilter).Clusters
-	f := Build(t, HTTP(Options{Stats: metrics.NewStats(), Clusters: clusters}), "processor", Parse(t, &extprocv3.ExternalProcessor{},
+	f := Build(t, HTTP(proxy.Parts{Stats: metrics.NewStats(), Clusters: clusters}), "processor", Parse(t, &extprocv3.ExternalProcessor{},
 		`{"grpc_service":{"google_grpc":{"target_uri":"`+p.address+`","stat_prefix":"a"}},"observability_mode":true}`))
 	x := New("GET", "/")
 	if f.Request(x) != filter.Continue {

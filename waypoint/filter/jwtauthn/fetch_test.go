@@ -22,6 +22,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
@@ -47,7 +48,7 @@ func play(t *testing.T, test func(*testing.T, *scene)) {
 		s := &scene{world: &world{issuer: newIssuer(), stats: metrics.NewStats()}, began: time.Now()}
 		s.clusters = cluster.NewManager(cluster.Options{Dialer: s})
 		defer s.clusters.Close()
-		s.Compiler = HTTP(Options{Stats: s.stats, Clusters: s.clusters, Services: &s.services})
+		s.Compiler = HTTP(proxy.Parts{Stats: s.stats, Clusters: s.clusters, Services: &s.services})
 		s.token = bearer(s.sign(t, "HS256", `{"iss":"me"}`))
 		s.says(http.StatusOK, s.keys(t, "HS256"))
 		s.pushCluster("keys")

@@ -20,6 +20,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 
 	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
 )
@@ -99,7 +100,7 @@ type world struct {
 
 func newWorld(clusters *cluster.Manager) *world {
 	s := metrics.NewStats()
-	return &world{HTTP(Options{Stats: s, Clusters: clusters}), newIssuer(), s}
+	return &world{HTTP(proxy.Parts{Stats: s, Clusters: clusters}), newIssuer(), s}
 }
 
 // provider is one with these fields, in JSON, for the issuer "me" and its keys RS256.

@@ -34,6 +34,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
@@ -41,26 +42,19 @@ import (
 	localv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/local_ratelimit/v3"
 )
 
-// Options are what the filter takes from the rest of the program.
-type Options struct {
-	Stats *metrics.Stats
-	// Routes are for the parts of the configuration that routes have, too: their formats, and the node's name.
-	Routes route.Options
-}
-
 // HTTP returns the compiler. What it compiles shares the buckets of what it has compiled before.
-func HTTP(o Options) filter.Compiler[filter.HTTP] { return compiler(o, now, rand.Uint64N) }
+func HTTP(o proxy.Parts) filter.Compiler[filter.HTTP] { return compiler(o, now, rand.Uint64N) }
 
 // source is what all filters have in common.
 type source struct {
-	Options
+	proxy.Parts
 	memory *memory
 	now    func() time.Duration
 	draw   func(n uint64) uint64
 }
 
-func compiler(o Options, now func() time.Duration, draw func(n uint64) uint64) filter.Compiler[filter.HTTP] {
-	s := &source{Options: o, memory: &memory{}, now: now, draw: draw}
+func compiler(o proxy.Parts, now func() time.Duration, draw func(n uint64) uint64) filter.Compiler[filter.HTTP] {
+	s := &source{Parts: o, memory: &memory{}, now: now, draw: draw}
 	out := filter.Of(func(name filter.Named, config *localv3.LocalRateLimit) (filter.HTTP, error) {
 		c, err := s.compile(string(name), config)
 		return &httpFilter{Named: name, source: s, settings: c}, err

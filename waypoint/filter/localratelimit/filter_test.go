@@ -13,6 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 
@@ -39,7 +40,7 @@ type world struct {
 
 func newWorld(t testing.TB) *world {
 	w := &world{t: t, stats: metrics.NewStats()}
-	w.c = compiler(Options{Stats: w.stats}, func() time.Duration { return w.now }, func(uint64) uint64 {
+	w.c = compiler(proxy.Parts{Stats: w.stats}, func() time.Duration { return w.now }, func(uint64) uint64 {
 		d := w.draws[0]
 		w.draws = w.draws[1:]
 		return d
@@ -376,7 +377,7 @@ func TestRefusals(t *testing.T) {
 }
 
 func TestNoAllocation(t *testing.T) {
-	f := Build(t, HTTP(Options{Stats: metrics.NewStats()}), filterName, Parse(t, &localv3.LocalRateLimit{},
+	f := Build(t, HTTP(proxy.Parts{Stats: metrics.NewStats()}), filterName, Parse(t, &localv3.LocalRateLimit{},
 		`{"stat_prefix":"limit","token_bucket":{"max_tokens":1000000,"fill_interval":"1s"},`+always+`,`+descriptors+`}`))
 	x := plain()
 	if n := testing.AllocsPerRun(100, func() {

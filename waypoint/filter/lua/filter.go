@@ -28,29 +28,18 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
-	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
 )
 
-// Options are what scripts take from the process.
-type Options struct {
-	Stats *metrics.Stats
-	// Clusters are for httpCall.
-	Clusters *cluster.Manager
-	// Log gets what scripts log, and their mistakes. nil: nobody hears of it.
-	Log *slog.Logger
-}
-
 // HTTP returns the compiler.
-func HTTP(o Options) filter.Compiler[filter.HTTP] {
-	if o.Log == nil {
-		o.Log = slog.New(slog.DiscardHandler)
-	}
+func HTTP(parts proxy.Parts) filter.Compiler[filter.HTTP] {
+	o := parts.WithDefaults()
 	known := &codes{}
 	stats := newOwnStats(o.Stats)
 	out := filter.Of(func(name filter.Named, c *luav3.Lua) (filter.HTTP, error) {
@@ -118,7 +107,7 @@ func (f *httpFilter) compile(c *luav3.Lua, known *codes) (err error) {
 
 type httpFilter struct {
 	filter.Named
-	o                  Options
+	o                  *proxy.Parts
 	stats              *ownStats
 	code               *code // nil: only routes have one
 	named              map[string]*code

@@ -16,6 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
@@ -27,7 +28,7 @@ func text(s string) *corev3.DataSource {
 func build(t testing.TB, config proto.Message) (*httpFilter, *bytes.Buffer) {
 	t.Helper()
 	log := &bytes.Buffer{}
-	o := Options{Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: levelTrace}))}
+	o := proxy.Parts{Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: levelTrace}))}
 	return filtertest.Build(t, HTTP(o), luaName, config).(*httpFilter), log
 }
 
@@ -225,7 +226,7 @@ func TestMistakes(t *testing.T) {
 // Scripts that cannot run are refused, and what they miss is known before any request.
 func TestCompile(t *testing.T) {
 	for _, s := range []string{"function envoy_on_request(h", "error('at once')", "while true do end"} {
-		if _, err := HTTP(Options{Stats: metrics.NewStats()}).New("lua", script(s)); err == nil {
+		if _, err := HTTP(proxy.Parts{Stats: metrics.NewStats()}).New("lua", script(s)); err == nil {
 			t.Errorf("%q is taken", s)
 		}
 	}
@@ -243,7 +244,7 @@ func TestRoutes(t *testing.T) {
 		`{}`: "filter", `{"disabled": true}`: "", `{"name": "other.lua"}`: "other", `{"name": "none"}`: "",
 		`{"source_code": {"inline_string": "function envoy_on_request(h) h:headers():add('x-by', h:filterContext():get('a')) end"}, "filter_context": {"a": "route"}}`: "route",
 	} {
-		c, err := HTTP(f.o).NewRoute(filtertest.Parse(t, &luav3.LuaPerRoute{}, route))
+		c, err := HTTP(*f.o).NewRoute(filtertest.Parse(t, &luav3.LuaPerRoute{}, route))
 		if err != nil {
 			t.Errorf("%s: %v", route, err)
 			continue
@@ -259,7 +260,7 @@ func TestRoutes(t *testing.T) {
 
 // Places with the same script share its code.
 func TestSharedCode(t *testing.T) {
-	c := HTTP(Options{Stats: metrics.NewStats()})
+	c := HTTP(proxy.Parts{Stats: metrics.NewStats()})
 	one, err := c.New("a", script("function envoy_on_request(h) end"))
 	two, wrong := c.New("b", script("function envoy_on_request(h) end"))
 	if err != nil || wrong != nil || one.(*httpFilter).code != two.(*httpFilter).code {

@@ -29,10 +29,9 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
-	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
-	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
 	"github.com/gowaypoint/gowaypoint/waypoint/setting"
@@ -42,19 +41,9 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 )
 
-// Options are what the filter takes from the rest of the program.
-type Options struct {
-	Stats *metrics.Stats
-	// Clusters lead to the services.
-	Clusters *cluster.Manager
-	// Routes are for the parts of the configuration that routes have, too: their formats, and the node's name.
-	Routes route.Options
-	// Services is told when the service begins to fail, and when it is well again. nil: nobody is.
-	Services *consult.Services
-}
-
 // HTTP returns the compiler.
-func HTTP(o Options) filter.Compiler[filter.HTTP] {
+func HTTP(parts proxy.Parts) filter.Compiler[filter.HTTP] {
+	o := parts.WithDefaults()
 	out := filter.Of(func(name filter.Named, c *limitv3.RateLimit) (filter.HTTP, error) { return compile(name, c, o) })
 	return filter.WithRoutes(out, func(c *limitv3.RateLimitPerRoute) (any, error) { return compileRoute(c, o) })
 }
@@ -62,9 +51,9 @@ func HTTP(o Options) filter.Compiler[filter.HTTP] {
 // defaultTimeout is Envoy's for a call to the service.
 const defaultTimeout = 20 * time.Millisecond
 
-func compile(name filter.Named, c *limitv3.RateLimit, o Options) (filter.HTTP, error) {
+func compile(name filter.Named, c *limitv3.RateLimit, o *proxy.Parts) (filter.HTTP, error) {
 	f := &httpFilter{
-		Options: o, Named: name, domain: c.GetDomain(), stage: c.GetStage(), requests: c.GetRequestType(), timeout: setting.Duration(c.GetTimeout(), defaultTimeout),
+		Parts: o, Named: name, domain: c.GetDomain(), stage: c.GetStage(), requests: c.GetRequestType(), timeout: setting.Duration(c.GetTimeout(), defaultTimeout),
 		enabled: consult.NewShare(c.GetFilterEnabled(), consult.All), enforced: consult.NewShare(c.GetFilterEnforced(), consult.All),
 		status: http.StatusTooManyRequests, errorStatus: cmp.Or(int(c.GetStatusOnError().GetCode()), http.StatusInternalServerError),
 		tellLimit: c.GetEnableXRatelimitHeaders() == limitv3.RateLimit_DRAFT_VERSION_03, retryAfter: c.GetEnableRetryAfterHeader(),
@@ -107,7 +96,7 @@ type perRoute struct {
 	hostLimits route.HostLimits
 }
 
-func compileRoute(c *limitv3.RateLimitPerRoute, o Options) (any, error) {
+func compileRoute(c *limitv3.RateLimitPerRoute, o *proxy.Parts) (any, error) {
 	r := &perRoute{domain: c.GetDomain()}
 	switch c.GetVhRateLimits() {
 	case limitv3.RateLimitPerRoute_INCLUDE:
@@ -121,7 +110,7 @@ func compileRoute(c *limitv3.RateLimitPerRoute, o Options) (any, error) {
 }
 
 type httpFilter struct {
-	Options
+	*proxy.Parts
 	filter.Named
 	filter.Noted
 	filter.JustOnce

@@ -23,6 +23,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
@@ -131,7 +132,7 @@ func newWorld(t *testing.T) *world {
 		"http1":                      to("http1", l.Addr().String(), program.UpstreamHTTP1), "closed": to("closed", "127.0.0.1:1", program.UpstreamHTTP2),
 		"shop": to("shop", "127.0.0.1:1", program.UpstreamHTTP1),
 	}})
-	w.c = HTTP(Options{Stats: w.stats, Clusters: clusters, Routes: route.Options{Node: "waypoint.shop"}})
+	w.c = HTTP(proxy.Parts{Stats: w.stats, Clusters: clusters, Routes: route.Options{Node: "waypoint.shop"}})
 	return w
 }
 
