@@ -72,44 +72,35 @@ type (
 	response stream
 )
 
-// Data notes who talks to whom when the first of the request goes out.
-func (r *request) Data(p []byte, _ *header.Fields) ([]byte, error) {
-	if !r.reached.Load() {
-		r.of.reach((*stream)(r), r.x)
+// Data notes who talks to whom when the first of the request goes out. The request's own goroutine calls it, or the one that passes its body on.
+func (s *request) Data(p []byte, _ *header.Fields) ([]byte, error) {
+	if s.reached.Load() {
+		return p, nil
 	}
-	return p, nil
-}
-
-// Data notes the labels that expressions give, in case the answer goes on for long.
-func (r *response) Data(p []byte, _ *header.Fields) ([]byte, error) {
-	r.of.evaluate((*stream)(r), r.x.Record)
-	return p, nil
-}
-
-// reach notes who talks to whom. The request's own goroutine calls it, or the one that passes its body on.
-func (t *streams) reach(s *stream, x *filter.Exchange) {
-	r := x.Record
-	sh := &t.shards[s.shard]
+	r := s.x.Record
+	sh := &s.of.shards[s.shard]
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	w := &s.who
 	w.Start, w.Source, w.Destination, w.Service = r.Start, r.Source, r.Destination, r.Service
 	w.PeerPrincipal, w.LocalPrincipal = r.PeerPrincipal, r.LocalPrincipal
-	w.UpstreamCluster, w.RouteName, w.Authority = r.UpstreamCluster, r.RouteName, x.Request.Authority
+	w.UpstreamCluster, w.RouteName, w.Authority = r.UpstreamCluster, r.RouteName, s.x.Request.Authority
 	s.reached.Store(true)
+	return p, nil
 }
 
-// evaluate notes the values of expressions, once: all messages of a stream have the same labels. Only the request's own goroutine calls
-// it, since an expression may ask for anything.
-func (t *streams) evaluate(s *stream, r *telemetry.Record) {
+// Data notes the labels that expressions give, in case the answer goes on for long. It does so once: all messages of a stream have the same labels. Only
+// the request's own goroutine calls it, since an expression may ask for anything.
+func (s *response) Data(p []byte, _ *header.Fields) ([]byte, error) {
 	if s.evaluated {
-		return
+		return p, nil
 	}
-	v := t.chain.Values(r)
-	sh := &t.shards[s.shard]
+	v := s.of.chain.Values(s.x.Record)
+	sh := &s.of.shards[s.shard]
 	sh.mu.Lock()
 	s.values, s.evaluated = v, true
 	sh.mu.Unlock()
+	return p, nil
 }
 
 // end counts the rest of a request's messages and forgets it.
