@@ -15,7 +15,6 @@ import (
 	"io"
 	"math"
 	"net/netip"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -70,7 +69,11 @@ func NewService(g *corev3.GrpcService) (*Service, error) {
 func (s *Service) With(metadata []string) *Service {
 	out := &Service{Cluster: s.Cluster, Authority: s.Authority, Direct: s.Direct}
 	for i := 0; i+1 < len(s.Metadata); i += 2 {
-		if !slices.Contains(metadata, s.Metadata[i]) {
+		replaced := false
+		for k := 0; k < len(metadata); k += 2 {
+			replaced = replaced || metadata[k] == s.Metadata[i]
+		}
+		if !replaced {
 			out.Metadata = append(out.Metadata, s.Metadata[i], s.Metadata[i+1])
 		}
 	}

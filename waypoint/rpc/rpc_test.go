@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -220,5 +221,13 @@ func TestTimeEndsBehindTheCall(t *testing.T) {
 	l.cancel()
 	if n := w.resets.Load(); n != 0 {
 		t.Errorf("it was reset %d times", n)
+	}
+}
+
+// Only a name takes the place of metadata, and no value that is spelled as one.
+func TestWith(t *testing.T) {
+	s := &Service{Metadata: []string{"tenant", "a", "token", "b"}}
+	if got := s.With([]string{"key", "token", "tenant", "c"}).Metadata; !slices.Equal(got, []string{"token", "b", "key", "token", "tenant", "c"}) {
+		t.Errorf("%q", got)
 	}
 }
