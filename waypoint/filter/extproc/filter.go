@@ -35,6 +35,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
@@ -209,7 +210,7 @@ func compileRoute(c *extprocv3.ExtProcPerRoute, o *proxy.Parts) (_ any, err erro
 		}
 	}
 	for _, h := range r.over.GetGrpcInitialMetadata() {
-		r.initial = append(r.initial, h.GetKey(), consult.Text(h))
+		r.initial = append(r.initial, strings.ToLower(h.GetKey()), consult.Text(h)) // HTTP/2 has no capitals in names
 	}
 	r.compiled.attributes, _, err = newAttributes(o.Routes.Format.CEL, r.over.GetRequestAttributes(), r.over.GetResponseAttributes())
 	return r, err

@@ -223,3 +223,21 @@ func TestListenerByAddress(t *testing.T) {
 		t.Error("the service has heard nothing")
 	}
 }
+
+// The names of a route's metadata may have capitals, with which a server of HTTP/2 would refuse the stream.
+func TestMetadataOfARoute(t *testing.T) {
+	f := (&processor{says: []string{`{"request_headers":{}}`}}).begin(t, "")
+	config, err := HTTP(proxy.Parts{}).NewRoute(Parse(t, &extprocv3.ExtProcPerRoute{}, `{"overrides":{"grpc_initial_metadata":[{"key":"X-Tenant","value":"a"}]}}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	x := New("GET", "/")
+	Route(x, config)
+	defer LifeOf(x).End()
+	if got := f.(*httpFilter).of(x).service.Metadata; len(got) != 2 {
+		t.Fatalf("the service gets metadata %q", got)
+	}
+	if f.Request(x) != filter.Continue {
+		t.Errorf("the request does not go on: %+v", x.TakeReply())
+	}
+}
