@@ -202,14 +202,24 @@ func uses(t *testing.T, fset *token.FileSet, imp types.Importer, p *listed) map[
 		}
 		files = append(files, f)
 	}
-	info := &types.Info{Uses: map[*ast.Ident]types.Object{}, Selections: map[*ast.SelectorExpr]*types.Selection{}}
+	info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}, Uses: map[*ast.Ident]types.Object{}, Selections: map[*ast.SelectorExpr]*types.Selection{}}
 	conf := types.Config{Importer: imp}
 	if _, err := conf.Check(p.ImportPath, fset, files, info); err != nil {
 		t.Fatal(err)
 	}
 	assigned := map[*ast.SelectorExpr]bool{}
+	passed := map[types.Type][]types.Type{} // by the type of a parameter, those of its arguments
 	for _, f := range files {
 		ast.Inspect(f, func(n ast.Node) bool {
+			if call, ok := n.(*ast.CallExpr); ok {
+				if f, ok := info.TypeOf(call.Fun).(*types.Signature); ok {
+					for i := range min(f.Params().Len(), len(call.Args)) {
+						if to := f.Params().At(i).Type(); types.IsInterface(to) {
+							passed[to] = append(passed[to], info.TypeOf(call.Args[i]))
+						}
+					}
+				}
+			}
 			if a, ok := n.(*ast.AssignStmt); ok && a.Tok == token.ASSIGN {
 				for _, x := range a.Lhs {
 					if s, ok := x.(*ast.SelectorExpr); ok {
@@ -225,12 +235,13 @@ func uses(t *testing.T, fset *token.FileSet, imp types.Importer, p *listed) map[
 		if assigned[e] {
 			continue
 		}
-		recv := s.Recv()
-		if ptr, ok := recv.(*types.Pointer); ok {
-			recv = ptr.Elem()
-		}
-		if n, ok := recv.(*types.Named); ok && n.Obj().Pkg() != nil {
-			out[n.Obj().Pkg().Path()+"."+n.Obj().Name()+"."+s.Obj().Name()] = true
+		for _, recv := range append(passed[s.Recv()], s.Recv()) { // a getter of an interface is that of the messages that are passed as one
+			if ptr, ok := recv.(*types.Pointer); ok {
+				recv = ptr.Elem()
+			}
+			if n, ok := recv.(*types.Named); ok && n.Obj().Pkg() != nil {
+				out[n.Obj().Pkg().Path()+"."+n.Obj().Name()+"."+s.Obj().Name()] = true
+			}
 		}
 	}
 	for _, o := range info.Uses {
