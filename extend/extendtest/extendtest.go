@@ -29,6 +29,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
 // Client is who sends the requests of [Handler], unless the context of a request says something else: see [From].
@@ -58,7 +59,7 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 		t.Fatal(err)
 	}
 	w := &world{chain: &program.Chain{HTTP: &program.HTTP{
-		Routes: routes, Filters: []program.Filter{program.NewFilter(f)}, MaxRequestHeaders: 100, MaxRequestHeaderBytes: 60 << 10, ServerHeader: program.PassServerThrough,
+		Routes: routes, Filters: []program.Filter{program.NewFilter(f)}, MaxRequestHeaders: 100, MaxRequestHeaderBytes: 60 << 10, ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH,
 		SuppressEnvoyHeaders: true,
 	}}, server: &http.Server{Handler: endpoint}} //nolint:gosec // its client is ours
 	clusters := cluster.NewManager(cluster.Options{Dialer: w})

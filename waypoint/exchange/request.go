@@ -8,11 +8,12 @@ import (
 	"strconv"
 	"strings"
 
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/waypoint/h1"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
@@ -49,7 +50,7 @@ func (e *exchange) sendContinue() {
 // normaliseHost takes off the authority what the manager says: a dot at the end of the name, and the port. CONNECT keeps its port, which says where to.
 func (e *exchange) normaliseHost() {
 	h := &e.req
-	if e.http.StripPort == program.KeepPort && !e.http.StripHostDot || h.Method == http.MethodConnect {
+	if !e.http.StripAnyPort && !e.http.StripMatchingPort && !e.http.StripHostDot || h.Method == http.MethodConnect {
 		return
 	}
 	host, port := h.Authority, ""
@@ -59,7 +60,7 @@ func (e *exchange) normaliseHost() {
 	if e.http.StripHostDot {
 		host = strings.TrimSuffix(host, ".")
 	}
-	if e.http.StripPort == program.StripAnyPort || e.http.StripPort == program.StripMatchingPort && port == ":"+strconv.Itoa(int(e.x.Conn.Local.Port())) {
+	if e.http.StripAnyPort || e.http.StripMatchingPort && port == ":"+strconv.Itoa(int(e.x.Conn.Local.Port())) {
 		port = ""
 	}
 	if len(host)+len(port) < len(h.Authority) {
@@ -127,13 +128,13 @@ func (e *exchange) normalisePath() bool {
 	path, unescaped, ok := pathnorm.Normalize(pathnorm.StripFragment(h.Path), pathnorm.Options{
 		Normalize:       e.http.NormalizePath,
 		MergeSlashes:    e.http.MergeSlashes,
-		UnescapeSlashes: e.http.EscapedSlashes != program.KeepEscapedSlashes,
+		UnescapeSlashes: e.http.EscapedSlashes != hcmv3.HttpConnectionManager_IMPLEMENTATION_SPECIFIC_DEFAULT && e.http.EscapedSlashes != hcmv3.HttpConnectionManager_KEEP_UNCHANGED,
 	})
 	switch {
-	case !ok, unescaped && e.http.EscapedSlashes == program.RejectEscapedSlashes:
+	case !ok, unescaped && e.http.EscapedSlashes == hcmv3.HttpConnectionManager_REJECT_REQUEST:
 		e.reply(badPath.reply())
 		return false
-	case unescaped && e.http.EscapedSlashes == program.RedirectUnescapedSlashes:
+	case unescaped && e.http.EscapedSlashes == hcmv3.HttpConnectionManager_UNESCAPE_AND_REDIRECT:
 		r := escapedPath.reply()
 		r.Headers = []string{"location", path}
 		e.reply(r)
@@ -204,7 +205,7 @@ func (e *exchange) sanitise() {
 // istiod sets on the HBONE port, concern CONNECT requests only, and those end here.
 func (e *exchange) keepsClientCert() bool {
 	mode := e.http.ClientCert
-	return mode == program.AlwaysForwardOnlyClientCert || mode == program.ForwardOnlyClientCert && e.x.Conn.TLS
+	return mode == hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY || mode == hcmv3.HttpConnectionManager_FORWARD_ONLY && e.x.Conn.TLS
 }
 
 // identify gives the request its id and begins its span.

@@ -36,6 +36,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
 var update = flag.Bool("update", false, "rewrite the expected lines of testdata/*.txt")
@@ -188,7 +189,7 @@ func newWorld(t *testing.T) *world {
 			Key: "e", Display: "e", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1, Hops: []program.Hop{{Dial: "10.0.0.1:80"}},
 		}},
 	}
-	w.http = &program.HTTP{MaxRequestHeaders: 100, MaxRequestHeaderBytes: 60 << 10, ServerHeader: program.PassServerThrough, SuppressEnvoyHeaders: true,
+	w.http = &program.HTTP{MaxRequestHeaders: 100, MaxRequestHeaderBytes: 60 << 10, ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH, SuppressEnvoyHeaders: true,
 		Logs: []filter.AccessLog{w}}
 	w.chain.HTTP = w.http
 	return w

@@ -21,21 +21,25 @@ import (
 var settings = map[string]func(w *world, value string){
 	"chain tells-more": func(w *world, _ string) { w.http.SuppressEnvoyHeaders = false },
 	"chain strips": func(w *world, v string) {
-		w.http.StripPort = map[string]program.StripPort{"any-port": program.StripAnyPort, "own-port": program.StripMatchingPort}[v]
+		w.http.StripAnyPort, w.http.StripMatchingPort = v == "any-port", v == "own-port"
 	},
 	"chain strips-dot": func(w *world, _ string) { w.http.StripHostDot = true },
 	"chain slashes": func(w *world, v string) {
-		w.http.EscapedSlashes = map[string]program.EscapedSlashes{"rejected": program.RejectEscapedSlashes, "redirected": program.RedirectUnescapedSlashes, "unescaped": program.ForwardUnescapedSlashes}[v]
+		w.http.EscapedSlashes = map[string]hcmv3.HttpConnectionManager_PathWithEscapedSlashesAction{"rejected": hcmv3.HttpConnectionManager_REJECT_REQUEST, "redirected": hcmv3.HttpConnectionManager_UNESCAPE_AND_REDIRECT, "unescaped": hcmv3.HttpConnectionManager_UNESCAPE_AND_FORWARD}[v]
 	},
 	"chain underscores": func(w *world, v string) {
 		w.http.DropUnderscores, w.http.RejectUnderscores = v == "dropped", v == "rejected"
 	},
-	"chain idle":            func(w *world, v string) { w.http.StreamIdleTimeout = duration(v) },
-	"chain lasts":           func(w *world, v string) { w.http.MaxStreamDuration = duration(v) },
-	"chain request-within":  func(w *world, v string) { w.http.RequestTimeout = duration(v) },
-	"chain certificates":    func(w *world, _ string) { w.http.ClientCert = program.AlwaysForwardOnlyClientCert },
-	"chain server":          func(w *world, v string) { w.http.ServerName, w.http.ServerHeader = v, program.OverwriteServer },
-	"chain server-if-none":  func(w *world, v string) { w.http.ServerName, w.http.ServerHeader = v, program.AppendServerIfAbsent },
+	"chain idle":           func(w *world, v string) { w.http.StreamIdleTimeout = duration(v) },
+	"chain lasts":          func(w *world, v string) { w.http.MaxStreamDuration = duration(v) },
+	"chain request-within": func(w *world, v string) { w.http.RequestTimeout = duration(v) },
+	"chain certificates":   func(w *world, _ string) { w.http.ClientCert = hcmv3.HttpConnectionManager_ALWAYS_FORWARD_ONLY },
+	"chain server": func(w *world, v string) {
+		w.http.ServerName, w.http.ServerHeader = v, hcmv3.HttpConnectionManager_OVERWRITE
+	},
+	"chain server-if-none": func(w *world, v string) {
+		w.http.ServerName, w.http.ServerHeader = v, hcmv3.HttpConnectionManager_APPEND_IF_ABSENT
+	},
 	"chain returns-id":      func(w *world, _ string) { w.http.ReturnRequestID = true },
 	"chain adds-port":       func(w *world, _ string) { w.http.AppendXForwardedPort = true },
 	"chain at-the-edge":     func(w *world, _ string) { w.http.UseRemoteAddress = true },
@@ -67,7 +71,7 @@ var settings = map[string]func(w *world, value string){
 	"chain lives":                 func(w *world, v string) { w.http.Life.Duration = duration(v) },
 	"chain rests":                 func(w *world, v string) { w.http.IdleTimeout, w.http.DrainTimeout = duration(v), 5*time.Second },
 	"chain makes-ids":             func(w *world, v string) { w.http.GenerateRequestID, w.http.PreserveRequestID = true, v == "if-none" },
-	"chain forwards-certificates": func(w *world, _ string) { w.http.ClientCert = program.ForwardOnlyClientCert },
+	"chain forwards-certificates": func(w *world, _ string) { w.http.ClientCert = hcmv3.HttpConnectionManager_FORWARD_ONLY },
 	"chain crowded":               func(w *world, _ string) { w.crowded = true },
 	"chain over-tls":              func(w *world, _ string) { w.tls = true },
 	"chain refused":               func(w *world, v string) { w.chain.Refused = errors.New(v) },

@@ -11,6 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/localreply"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
 
@@ -88,41 +89,29 @@ type Chain struct {
 	Refused error
 }
 
-// StripPort says which port a client's authority loses.
-type StripPort uint8
-
-// The possibilities.
-const (
-	KeepPort StripPort = iota
-	// StripMatchingPort takes off the port that the client has dialled.
-	StripMatchingPort
-	StripAnyPort
-)
-
 // HTTP is an http_connection_manager.
 type HTTP struct {
 	StatPrefix string
-	// Codec of the downstream: Auto looks for the HTTP/2 preface.
-	Codec Codec
+	// Codec of the downstream: AUTO looks for the HTTP/2 preface.
+	Codec hcmv3.HttpConnectionManager_CodecType
 
 	// ServerName with ServerHeader says what the Server header of a response becomes.
 	ServerName   string
-	ServerHeader ServerHeader
+	ServerHeader hcmv3.HttpConnectionManager_ServerHeaderTransformation
 
 	NormalizePath  bool
 	MergeSlashes   bool
-	EscapedSlashes EscapedSlashes
+	EscapedSlashes hcmv3.HttpConnectionManager_PathWithEscapedSlashesAction // what becomes of %2F and %5C in a path
 
 	// Pages are for answers of the proxy's own; nil: they have their usual text.
 	Pages *localreply.Pages
 
-	// StripPort and StripHostDot make the authority another one before filters and routes see it.
-	StripPort    StripPort
-	StripHostDot bool
+	// These make the authority another one before filters and routes see it. The matching port is the one that the client has dialled.
+	StripAnyPort, StripMatchingPort, StripHostDot bool
 
 	UseRemoteAddress     bool
 	XFFTrustedHops       uint32
-	ClientCert           ClientCertMode
+	ClientCert           hcmv3.HttpConnectionManager_ForwardClientCertDetails // what becomes of x-forwarded-client-cert
 	GenerateRequestID    bool
 	PreserveRequestID    bool // an external client's x-request-id is kept
 	ReturnRequestID      bool // answers have the request's x-request-id
@@ -213,49 +202,6 @@ type WeightedCluster struct {
 	Name   string
 	Weight uint32
 }
-
-// Codec is HttpConnectionManager.codec_type.
-type Codec uint8
-
-// The codecs.
-const (
-	Auto Codec = iota
-	HTTP1Only
-	HTTP2Only
-)
-
-// ServerHeader is HttpConnectionManager.server_header_transformation.
-type ServerHeader uint8
-
-// What becomes of a response's Server header.
-const (
-	OverwriteServer ServerHeader = iota
-	AppendServerIfAbsent
-	PassServerThrough
-)
-
-// EscapedSlashes is HttpConnectionManager.path_with_escaped_slashes_action.
-type EscapedSlashes uint8
-
-// What becomes of %2F and %5C in a path.
-const (
-	KeepEscapedSlashes EscapedSlashes = iota
-	RejectEscapedSlashes
-	RedirectUnescapedSlashes
-	ForwardUnescapedSlashes
-)
-
-// ClientCertMode is HttpConnectionManager.forward_client_cert_details.
-type ClientCertMode uint8
-
-// What becomes of x-forwarded-client-cert.
-const (
-	SanitizeClientCert ClientCertMode = iota
-	ForwardOnlyClientCert
-	AppendForwardClientCert
-	SanitizeSetClientCert
-	AlwaysForwardOnlyClientCert
-)
 
 // ServerTLS is a DownstreamTlsContext.
 type ServerTLS struct {

@@ -1,8 +1,9 @@
 package tunnel
 
 import (
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // awaitOrPark waits until the client says something, and does without a goroutine if that lasts. true: another goroutine goes on when it does.
@@ -13,5 +14,5 @@ func (c *inner) awaitOrPark() bool {
 
 // Park implements [h2.Sleeper].
 func (c *inner) Park() (resume func()) {
-	return func() { c.server.serveCodec(c, program.Auto, nil) }
+	return func() { c.server.serveCodec(c, hcmv3.HttpConnectionManager_AUTO, nil) }
 }

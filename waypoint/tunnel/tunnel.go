@@ -23,6 +23,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
@@ -300,7 +302,7 @@ func (s *Server) serveHTTP(t message.Conn, c *inner, chain *program.Chain, prefi
 		return
 	}
 	c.info.Begun, c.conn.Conn = true, t
-	if chain.HTTP.Codec == program.Auto && c.protocol == program.NotSniffed && len(prefix) == 0 {
+	if chain.HTTP.Codec == hcmv3.HttpConnectionManager_AUTO && c.protocol == program.NotSniffed && len(prefix) == 0 {
 		s.speakers.watch(s, c, chain)
 		if c.awaitOrPark() {
 			return
@@ -310,12 +312,12 @@ func (s *Server) serveHTTP(t message.Conn, c *inner, chain *program.Chain, prefi
 }
 
 // serveCodec finds out which version of HTTP the client speaks, and serves its requests.
-func (s *Server) serveCodec(c *inner, codec program.Codec, prefix []byte) {
+func (s *Server) serveCodec(c *inner, codec hcmv3.HttpConnectionManager_CodecType, prefix []byte) {
 	t, isH2 := c.conn.Conn, c.protocol == program.H2C
 	switch {
-	case codec == program.HTTP2Only:
+	case codec == hcmv3.HttpConnectionManager_HTTP2:
 		isH2 = true
-	case codec == program.HTTP1Only:
+	case codec == hcmv3.HttpConnectionManager_HTTP1:
 		isH2 = false
 	case c.protocol == program.NotSniffed:
 		// codec_type AUTO on a port that is not sniffed: the HTTP codec itself looks for the preface.
