@@ -6,12 +6,10 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry/tracing"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/localreply"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
-	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
 
@@ -19,14 +17,11 @@ import (
 type Options struct {
 	// Filters compiles HTTP and network filters. What is neither in it nor known to be inert refuses its chain.
 	Filters filter.Registry
-	// Routes compiles a route configuration with the options that the chain gives it; see route.Compile. notes go to the report.
-	// nil: every chain with routes is refused.
-	Routes func(*routev3.RouteConfiguration, route.Options) (cfg *route.Config, notes []string, err error)
+	// Routes is what all routes, and the pages for answers of the proxy's own, are compiled with. A chain adds what it knows itself.
+	Routes route.Options
 	// AccessLog compiles loggers. notes go to the report; an error refuses the chain. nil: a chain with loggers gets none and
 	// the report says so.
 	AccessLog func([]*accesslogv3.AccessLog) (logs []filter.AccessLog, notes []string, err error)
-	// Pages compiles what answers of the proxy's own look like; nil: a chain that wants others gets the usual ones, and the report says so.
-	Pages func(*hcmv3.LocalReplyConfig) (p *localreply.Pages, notes []string, err error)
 	// Tracer compiles tracing and request_id_extension of a manager that has tracing; nil: nothing is traced. An error is
 	// reported and the chain serves untraced.
 	Tracer func(*hcmv3.HttpConnectionManager) (t *tracing.Tracer, notes []string, err error)

@@ -13,7 +13,6 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry/tracing"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/route"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
@@ -60,7 +59,6 @@ func doubles() Options {
 	per := func(m proto.Message) (any, error) { return m, nil }
 	o := Options{
 		Filters: filter.Registry{HTTP: map[string]filter.Compiler[filter.HTTP]{}, Network: map[string]filter.Compiler[filter.Network]{}},
-		Routes:  route.Compile,
 		AccessLog: func(l []*accesslogv3.AccessLog) ([]filter.AccessLog, []string, error) {
 			return make([]filter.AccessLog, len(l)), nil, nil
 		},

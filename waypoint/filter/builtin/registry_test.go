@@ -19,7 +19,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/builtin"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
-	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
 var web = &telemetry.Peer{Workload: "web", Namespace: "shop"}
@@ -78,7 +77,7 @@ func names(chain *program.Chain) string {
 // to the HBONE port, and inside it requests to a Service of which only GET is allowed, and a connection to its TCP port.
 func TestFromTheTunnelToTheVerdict(t *testing.T) {
 	filters, m := registry()
-	p, report := config.New(config.Options{Filters: filters, Routes: route.Compile}).Compile(samples(t))
+	p, report := config.New(config.Options{Filters: filters}).Compile(samples(t))
 	for _, r := range report.Refusals {
 		t.Errorf("refused: %s: %s", r.Resource, r.Reason)
 	}
@@ -197,7 +196,7 @@ func TestDecidingFiltersAreAbsentOrWhole(t *testing.T) {
 // BenchmarkRequest is what the filters of istiod's chain cost a request.
 func BenchmarkRequest(b *testing.B) {
 	filters, _ := registry()
-	p, _ := config.New(config.Options{Filters: filters, Routes: route.Compile}).Compile(samples(b))
+	p, _ := config.New(config.Options{Filters: filters}).Compile(samples(b))
 	var chain *program.Chain
 	p.Clusters["main_internal"].Internal.Ranges.All(func(_ netip.Prefix, match *program.PortMatch) {
 		if m := match.Ports[5000]; m != nil {
