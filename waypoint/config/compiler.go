@@ -52,9 +52,8 @@ type Compiler struct {
 	program *program.Program
 	// report and faults are on that Program; nil until somebody asks.
 	report, faults *Report
-	// touched are the clusters that the last Compile looked at; all: it looked at all.
+	// touched are the clusters that the last Compile looked at.
 	touched []string
-	all     bool
 
 	forgetful bool // for tests: nothing serves in the place of what is refused
 }
@@ -79,14 +78,18 @@ func (c Changes) Len() int {
 // Compile makes the Program of the resources. It does not fail: what cannot be compiled is refused where it stands.
 // It finds out by itself what has changed; [Compiler.CompileChanged] need not look.
 func (c *Compiler) Compile(res Resources) (*program.Program, *Report) {
-	return c.CompileChanged(res, nil), c.Report()
+	all := Changes{ // what there is, and what there was
+		TypeListener: slices.AppendSeq(slices.Collect(maps.Keys(res.Listeners)), maps.Keys(c.listeners)),
+		TypeCluster:  slices.AppendSeq(slices.Collect(maps.Keys(res.Clusters)), maps.Keys(c.clusters)),
+	}
+	return c.CompileChanged(res, all), c.Report()
 }
 
 // CompileChanged is [Compiler.Compile] for a caller who knows what may have changed since the last time; what is not in changed
-// must be as it was. nil: anything may have.
+// must be as it was.
 func (c *Compiler) CompileChanged(res Resources, changed Changes) *program.Program {
 	g := c.graph(&res)
-	if changed == nil || len(changed[TypeListener])+len(changed[TypeRoute])+len(changed[TypeExtension]) > 0 {
+	if len(changed[TypeListener])+len(changed[TypeRoute])+len(changed[TypeExtension]) > 0 {
 		g.compileListeners()
 	}
 	g.followListeners()
@@ -108,8 +111,8 @@ func (c *Compiler) CompileChanged(res Resources, changed Changes) *program.Progr
 }
 
 // Touched returns the clusters that the last Compile made or looked at, those that are gone included: all others are in its
-// Program as in the one before. all: that may be any.
-func (c *Compiler) Touched() (names []string, all bool) { return c.touched, c.all }
+// Program as in the one before.
+func (c *Compiler) Touched() []string { return c.touched }
 
 // graph is the resources of one Compile, which lead to one another by names, and what has been found out about them.
 type graph struct {
@@ -137,18 +140,6 @@ func (g *graph) compileListeners() {
 
 // compileClusters returns the clusters by name. Those that no change touches are what they were.
 func (g *graph) compileClusters(changed Changes) map[string]*program.Cluster {
-	if g.touched, g.all = nil, changed == nil; g.all {
-		all := make(map[string]*program.Cluster, len(g.res.Clusters))
-		for name := range g.res.Clusters {
-			all[name] = g.cluster(name)
-		}
-		for name := range g.clusters {
-			if all[name] == nil {
-				g.forget(name)
-			}
-		}
-		return all
-	}
 	g.touched = slices.Collect(maps.Keys(g.touchedBy(changed)))
 	if len(g.touched) == 0 {
 		return g.program.Clusters

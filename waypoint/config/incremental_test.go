@@ -94,11 +94,12 @@ func TestWhatAPushTouches(t *testing.T) {
 			before, _ := c.Compile(res)
 			was := dump(before)
 			push.change(res.Of(push.typeURL, false))
-			changes := Changes{push.typeURL: {push.name}}
-			if !told {
-				changes = nil
+			var now *program.Program
+			if told {
+				now = c.CompileChanged(res, Changes{push.typeURL: {push.name}})
+			} else {
+				now, _ = c.Compile(res)
 			}
-			now := c.CompileChanged(res, changes)
 			if got := anew(before, now); !slices.Equal(got, push.anew) {
 				t.Errorf("%s: anew are %v, want %v", push.what, got, push.anew)
 			}

@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// Bell wakes the watch over problems. While all is well the watch sleeps, so that a waypoint with nothing to do does nothing.
+// Bell wakes a goroutine that has to look at something, such as the watch over problems. While all is well the watch sleeps, so that a waypoint with nothing to do does nothing.
 type Bell chan struct{}
 
 // NewBell returns one for [New], and for the sources.
 func NewBell() Bell { return make(Bell, 1) }
 
-// Ring says that a problem may have begun. It never waits, and may be called from any goroutine. Of a nil Bell it does nothing.
+// Ring says that there is something to look at: a problem may have begun. It never waits, and may be called from any goroutine. Of a nil Bell it does nothing.
 func (b Bell) Ring() {
 	select {
 	case b <- struct{}{}:

@@ -20,7 +20,7 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 	latest := u.latest
 	u.mu.Unlock()
 	if latest != nil && u.empty.confirm(typeURL, u.InForce.Load(), latest, u.XDS.Status().Streams) {
-		u.poke()
+		u.changed.Ring()
 	}
 	if typeURL != xdsclient.TypeListener && typeURL != xdsclient.TypeCluster {
 		return nil // all else is a part of these

@@ -62,18 +62,18 @@ type Updater struct {
 
 	compiler *config.Compiler
 	checker  *config.Checker // Apply's
-	changed  chan struct{}   // capacity 1: something came
+	changed  problems.Bell   // wakes Run: something came
 
 	mu      sync.Mutex
 	res     config.Resources
 	changes config.Changes // since the last compile
 	latest  *program.Program
-	fresh   touched     // by the compilations that Run has not seen yet
-	recheck atomic.Bool // a secret has come or gone
+	fresh   map[string]bool // clusters that were touched by the compilations that Run has not seen yet
+	recheck atomic.Bool     // a secret has come or gone
 
 	inForce *config.Report // the faults of the Program in force, from when somebody has asked last while it was the newest
 
-	touched  touched // Run's
+	touched  map[string]bool // Run's: clusters that may differ from those of the Program in force, or be gone
 	empty    withdrawal
 	received atomic.Int64 // bytes since the last swap
 	bindErr  atomic.Pointer[error]
@@ -95,8 +95,8 @@ const retainAfter = 5 * time.Second
 // New returns an Updater without a configuration.
 func New(o Options) *Updater {
 	return &Updater{
-		Options: o, inForce: &config.Report{}, compiler: config.New(o.Compiler), checker: config.NewChecker(), changes: config.Changes{}, changed: make(chan struct{}, 1),
-		empty: withdrawal{log: o.Log, wait: withdrawalWait},
+		Options: o, inForce: &config.Report{}, compiler: config.New(o.Compiler), checker: config.NewChecker(), changes: config.Changes{}, changed: problems.NewBell(),
+		fresh: map[string]bool{}, touched: map[string]bool{}, empty: withdrawal{log: o.Log, wait: withdrawalWait},
 	}
 }
 
@@ -132,7 +132,7 @@ func (u *Updater) Apply(up *xdsclient.Update) []xdsclient.Rejection {
 		u.compile()
 	}
 	u.mu.Unlock()
-	u.poke()
+	u.changed.Ring()
 	return rejected
 }
 
@@ -161,7 +161,7 @@ func (u *Updater) applySecrets(up *xdsclient.Update) []xdsclient.Rejection {
 	for _, name := range up.Removed {
 		u.Secrets.RemoveXDS(name)
 	}
-	u.poke()
+	u.changed.Ring()
 	return rejected
 }
 
@@ -170,19 +170,12 @@ func (u *Updater) FiltersChanged() {
 	u.mu.Lock()
 	u.changes[xdsclient.TypeExtensionConfig] = append(u.changes[xdsclient.TypeExtensionConfig], "")
 	u.mu.Unlock()
-	u.poke()
-}
-
-func (u *Updater) poke() {
-	select {
-	case u.changed <- struct{}{}:
-	default:
-	}
+	u.changed.Ring()
 }
 
 // Run compiles and swaps until ctx ends.
 func (u *Updater) Run(ctx context.Context) error {
-	cancel := u.Secrets.Subscribe(func(string) { u.recheck.Store(true); u.poke() }) // readiness and cold clusters may depend on it
+	cancel := u.Secrets.Subscribe(func(string) { u.recheck.Store(true); u.changed.Ring() }) // readiness and cold clusters may depend on it
 	defer cancel()
 	var timer, held, secretless <-chan time.Time
 	var coldSince time.Time // zero: no Program waits
@@ -246,8 +239,8 @@ func (u *Updater) next() *program.Program {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	p := u.compile()
-	u.touched.add(slices.Collect(maps.Keys(u.fresh.names)), u.fresh.all)
-	u.fresh = touched{}
+	maps.Copy(u.touched, u.fresh)
+	u.fresh = map[string]bool{}
 	return p
 }
 
@@ -274,7 +267,9 @@ func (u *Updater) compile() *program.Program {
 	u.Compiles.Add(1)
 	u.CompileTime.Store(int64(time.Since(began)))
 	u.latest = p
-	u.fresh.add(u.compiler.Touched())
+	for _, name := range u.compiler.Touched() {
+		u.fresh[name] = true
+	}
 	if len(changes[config.TypeEndpoint]) < changes.Len() { // endpoints name nothing
 		u.subscribe()
 	}
@@ -301,34 +296,6 @@ func (u *Updater) subscribe() {
 	u.XDS.SetNames(xdsclient.TypeSecret, ads...)
 }
 
-// touched are the clusters that may differ from those of the Program in force.
-type touched struct {
-	all   bool
-	names map[string]bool
-}
-
-func (t *touched) add(names []string, all bool) {
-	t.all = t.all || all
-	if t.all {
-		t.names = nil
-		return
-	}
-	if t.names == nil {
-		t.names = map[string]bool{}
-	}
-	for _, name := range names {
-		t.names[name] = true
-	}
-}
-
-// in yields those that a Program has, and maybe names that it does not have.
-func (t *touched) in(p *program.Program) iter.Seq[string] {
-	if t.all {
-		return maps.Keys(p.Clusters)
-	}
-	return maps.Keys(t.names)
-}
-
 // cold tells whether a Program must wait: for the first listeners, for endpoints of clusters that are new, or for what its chains await.
 func (u *Updater) cold(p *program.Program, late givenUp) bool {
 	if u.Swapped.Load() == 0 && (len(p.Listeners) == 0 || len(p.Clusters) == 0 && u.XDS.Stats(xdsclient.TypeCluster).Accepted == 0) {
@@ -337,7 +304,7 @@ func (u *Updater) cold(p *program.Program, late givenUp) bool {
 	if slices.ContainsFunc(p.Awaits, func(a program.Await) bool { return !late.awaits[a] }) {
 		return true
 	}
-	for name := range u.touched.in(p) {
+	for name := range u.touched {
 		if c := p.Clusters[name]; c != nil && !c.Warm && !late.clusters[name] {
 			if old := u.InForce.Load().Clusters[name]; old == nil || old.Warm {
 				return true
@@ -348,8 +315,8 @@ func (u *Updater) cold(p *program.Program, late givenUp) bool {
 }
 
 func (u *Updater) swap(p *program.Program) {
-	err := u.TakeForce(p, u.touched.in(p))
-	u.touched = touched{}
+	err := u.TakeForce(p, maps.Keys(u.touched))
+	u.touched = map[string]bool{}
 	u.bindErr.Store(&err)
 	u.Swapped.Store(time.Now().UnixNano()) // only now: readiness asks for it, and the ports have to be open by then
 	u.GC.Loaded(time.Duration(u.CompileTime.Load()), u.received.Swap(0))
