@@ -12,6 +12,8 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/config"
 )
 
 const typePrefix = "type.googleapis.com/"
@@ -86,14 +88,14 @@ type encodedLists map[protowire.Number][][]byte
 // large writes an Any with only one element of its message decoded at a time. rest, an empty message of its type, takes what is in no list.
 func (d *dumpWriter) large(a *anypb.Any, rest protoreflect.Message, prefix string) {
 	lists := encodedLists{}
-	valid := eachField(a.GetValue(), func(num protowire.Number, whole, value []byte) {
-		if fd := rest.Descriptor().Fields().ByNumber(num); fd != nil && fd.IsList() && fd.Message() != nil {
-			lists[num] = append(lists[num], value)
+	err := config.WireFields(a.GetValue(), func(f config.WireField) {
+		if fd := rest.Descriptor().Fields().ByNumber(f.Number); fd != nil && fd.IsList() && fd.Message() != nil {
+			lists[f.Number] = append(lists[f.Number], f.Value)
 		} else {
-			d.decode(whole, rest)
+			d.decode(f.Whole, rest)
 		}
 	})
-	if valid { // or it would not be in force
+	if err == nil { // or it would not be in force
 		d.object(a.GetTypeUrl(), rest, lists, prefix)
 	}
 }

@@ -3,32 +3,13 @@ package admin
 import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/config"
 )
 
 // inOnePiece is up to how many bytes a message is decoded as a whole for the dump, which takes ten times as much memory. The listener of 10,000 services has
 // 45 MB, and a waypoint's limit is 1 GiB.
 const inOnePiece = 1 << 20
-
-// eachField calls f with each field of an encoded message, in the order in which they stand there; false: it is not valid.
-func eachField(raw []byte, f func(num protowire.Number, whole, value []byte)) bool {
-	for len(raw) > 0 {
-		num, typ, tag := protowire.ConsumeTag(raw)
-		if tag < 0 {
-			return false
-		}
-		n := protowire.ConsumeFieldValue(num, typ, raw[tag:])
-		if n < 0 {
-			return false
-		}
-		value := raw[tag : tag+n]
-		if typ == protowire.BytesType {
-			value, _ = protowire.ConsumeBytes(value)
-		}
-		f(num, raw[:tag+n], value)
-		raw = raw[tag+n:]
-	}
-	return true
-}
 
 // isLong tells whether a message has more than one field, so that there is something to take apart.
 func isLong(raw []byte) bool {
@@ -40,14 +21,15 @@ func isLong(raw []byte) bool {
 func redactLarge(a *anypb.Any, sensitive bool) *anypb.Any {
 	var clean []byte
 	from, at := 0, 0 // what comes from there on has not changed
-	ok := eachField(a.GetValue(), func(_ protowire.Number, whole, _ []byte) {
+	err := config.WireFields(a.GetValue(), func(f config.WireField) {
+		whole := f.Whole
 		if one := redactAny(&anypb.Any{TypeUrl: a.GetTypeUrl(), Value: whole}, sensitive).GetValue(); len(one) != len(whole) || &one[0] != &whole[0] {
 			clean = append(append(clean, a.GetValue()[from:at]...), one...)
 			from = at + len(whole)
 		}
 		at += len(whole)
 	})
-	if !ok || from == 0 {
+	if err != nil || from == 0 {
 		return a
 	}
 	return &anypb.Any{TypeUrl: a.GetTypeUrl(), Value: append(clean, a.GetValue()[from:]...)}

@@ -44,6 +44,8 @@ func splitAssignment(raw []byte) (*assignment, error) {
 	a := &assignment{}
 	var localities []*endpointv3.LocalityLbEndpoints
 	var inner error
+	var halves cutter
+	var text []byte
 	rest, err := eachField(raw, localitiesField, func(_, value []byte) {
 		first := len(a.endpoints)
 		rest, err := eachField(value, endpointsField, func(_, ep []byte) {
@@ -55,12 +57,11 @@ func splitAssignment(raw []byte) (*assignment, error) {
 			loc.LbEndpoints = []*endpointv3.LbEndpoint{{}}
 		}
 		localities = append(localities, loc)
-		var text, metadata []byte
 		for i := range a.endpoints[first:] {
 			ep := &a.endpoints[first+i]
-			metadata, text, err = cut(ep.raw, metadataField, metadata[:0], append(text[:0], rest...)) // nothing else has maps
+			metadata, others, err := halves.cut(ep.raw, metadataField) // nothing else has maps
 			inner = cmp.Or(inner, err)
-			text = appendSorted(text, metadata, endpointMessage)
+			text = appendSorted(append(append(text[:0], rest...), others...), metadata, endpointMessage)
 			ep.digest = digestOf(text)
 		}
 	})

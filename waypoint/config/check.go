@@ -26,7 +26,7 @@ type Checker struct {
 	// good is what was found good lately, before what was so earlier.
 	good, before map[uint64]struct{}
 	walkable     map[protoreflect.FullName]bool
-	own, rest    []byte // scratch
+	cutter
 }
 
 // NewChecker returns a Checker that knows nothing.
@@ -200,8 +200,7 @@ func (c *Checker) chain(v *validator, i int, raw []byte, h uint64) error {
 }
 
 func (c *Checker) cluster(v *validator, name string, raw []byte) error {
-	var err error
-	if c.own, c.rest, err = cut(raw, ownFields, c.own[:0], c.rest[:0]); err != nil {
+	if _, _, err := c.cut(raw, ownFields); err != nil {
 		return err
 	}
 	h := c.hash(goodCluster, c.rest)
@@ -242,8 +241,7 @@ func (c *Checker) extension(v *validator, a *anypb.Any) bool {
 
 // manager checks the routes of a manager that is good without them.
 func (c *Checker) manager(v *validator, a *anypb.Any) bool {
-	var err error
-	if c.own, c.rest, err = cut(a.GetValue(), routeFields, c.own[:0], c.rest[:0]); err != nil {
+	if _, _, err := c.cut(a.GetValue(), routeFields); err != nil {
 		return false
 	}
 	routes := &hcmv3.HttpConnectionManager{}

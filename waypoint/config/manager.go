@@ -1,7 +1,6 @@
 package config
 
 import (
-	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
@@ -22,18 +21,11 @@ type common struct {
 	// and tracer serve all of them.
 	managers map[string]*chainCompiler
 	clusters map[string]*clusterBase
-	own      []byte // scratch
-	rest     []byte
+	cutter
 }
 
 func newCommon() *common {
 	return &common{managers: map[string]*chainCompiler{}, clusters: map[string]*clusterBase{}}
-}
-
-// cut cuts a message; the slices are valid until the next call.
-func (c *common) cut(raw []byte, numbers []protowire.Number) (own, rest []byte, err error) {
-	c.own, c.rest, err = cut(raw, numbers, c.own[:0], c.rest[:0])
-	return c.own, c.rest, err
 }
 
 // manager maps an http_connection_manager that is still serialised.

@@ -4,14 +4,13 @@ import (
 	"fmt"
 	"slices"
 
-	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 )
 
 // chainsField is the number of Listener.filter_chains.
-var chainsField = (&listenerv3.Listener{}).ProtoReflect().Descriptor().Fields().ByName("filter_chains").Number()
+var chainsField = numbersOf(&listenerv3.Listener{}, "filter_chains")[0]
 
 // chainField is a filter chain as it stands in a serialised listener.
 type chainField struct {
@@ -54,24 +53,15 @@ func splitListener(message [][]byte, old []chainField) (*listenerv3.Listener, []
 }
 
 // nameField is the number of FilterChain.name.
-var nameField = (&listenerv3.FilterChain{}).ProtoReflect().Descriptor().Fields().ByName("name").Number()
+var nameField = numbersOf(&listenerv3.FilterChain{}, "name")[0]
 
 // chainName reads the name of a serialised chain.
 func chainName(raw []byte) (name []byte) {
-	for b := raw; len(b) > 0; {
-		num, typ, n := protowire.ConsumeTag(b)
-		if n < 0 {
-			return name
+	_ = WireFields(raw, func(f WireField) { // whoever decodes the chain says what is wrong with it
+		if f.Number == nameField && f.Value != nil {
+			name = f.Value
 		}
-		m := protowire.ConsumeFieldValue(num, typ, b[n:])
-		if m < 0 {
-			return name
-		}
-		if num == nameField && typ == protowire.BytesType {
-			name, _ = protowire.ConsumeBytes(b[n:])
-		}
-		b = b[n+m:]
-	}
+	})
 	return name
 }
 

@@ -12,49 +12,66 @@ import (
 // message is cut into the fields that are its own and the rest, which is the same for many. Concatenated fields of a message are
 // that message serialised, so both decode as what they were cut from.
 
-// cut cuts a serialised message in two: the fields of these numbers, and the others, each in their order. It appends to own
-// and rest.
-func cut(raw []byte, numbers []protowire.Number, own, rest []byte) (o, r []byte, err error) {
-	for b := raw; len(b) > 0; {
-		num, _, n := protowire.ConsumeField(b)
-		if n < 0 {
-			return nil, nil, protowire.ParseError(n)
+// WireField is a field of a serialised message.
+type WireField struct {
+	Number protowire.Number
+	Whole  []byte // with its tag
+	Value  []byte // nil unless it is length-delimited
+}
+
+// WireFields calls f with each field of a serialised message, in the order in which they stand there, up to one that is not valid.
+func WireFields(raw []byte, f func(WireField)) error {
+	for len(raw) > 0 {
+		number, kind, tag := protowire.ConsumeTag(raw)
+		if tag < 0 {
+			return protowire.ParseError(tag)
 		}
-		if slices.Contains(numbers, num) {
-			own = append(own, b[:n]...)
+		var value []byte
+		var n int
+		if kind == protowire.BytesType {
+			value, n = protowire.ConsumeBytes(raw[tag:])
 		} else {
-			rest = append(rest, b[:n]...)
+			n = protowire.ConsumeFieldValue(number, kind, raw[tag:])
 		}
-		b = b[n:]
+		if n < 0 {
+			return protowire.ParseError(n)
+		}
+		f(WireField{number, raw[: tag+n : tag+n], value})
+		raw = raw[tag+n:]
 	}
-	return own, rest, nil
+	return nil
+}
+
+// cutter has the two halves of the message that it has cut last, and uses their memory again for the next.
+type cutter struct{ own, rest []byte }
+
+// cut cuts a serialised message in two: the fields of these numbers, and the others, each in their order.
+func (c *cutter) cut(raw []byte, numbers []protowire.Number) (own, rest []byte, err error) {
+	c.own, c.rest = c.own[:0], c.rest[:0]
+	err = WireFields(raw, func(f WireField) {
+		if slices.Contains(numbers, f.Number) {
+			c.own = append(c.own, f.Whole...)
+		} else {
+			c.rest = append(c.rest, f.Whole...)
+		}
+	})
+	return c.own, c.rest, err
 }
 
 // eachField calls f with every field of that number, a length-delimited one: all of it, and its value. It returns the others, which are
 // a part of raw if they stand together.
 func eachField(raw []byte, number protowire.Number, f func(field, value []byte)) (rest []byte, err error) {
-	for b := raw; len(b) > 0; {
-		num, typ, n := protowire.ConsumeTag(b)
-		if n < 0 {
-			return nil, protowire.ParseError(n)
-		}
-		m := protowire.ConsumeFieldValue(num, typ, b[n:])
-		if m < 0 {
-			return nil, protowire.ParseError(m)
-		}
-		field := b[: n+m : n+m]
+	err = WireFields(raw, func(field WireField) {
 		switch {
-		case num == number && typ == protowire.BytesType:
-			v, _ := protowire.ConsumeBytes(field[n:])
-			f(field, v)
+		case field.Number == number && field.Value != nil:
+			f(field.Whole, field.Value)
 		case rest == nil:
-			rest = field
+			rest = field.Whole
 		default: // a field of that number with another type is an unknown one, as it is to proto.Unmarshal
-			rest = append(rest, field...)
+			rest = append(rest, field.Whole...)
 		}
-		b = b[n+m:]
-	}
-	return rest, nil
+	})
+	return rest, err
 }
 
 // numbersOf returns the numbers of fields, by name. It panics if there is no such field: names are constants.
