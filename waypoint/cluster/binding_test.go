@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
@@ -20,7 +21,7 @@ import (
 
 // What auto_sni and auto_san_validation make of an authority.
 func TestNamesOfTLS(t *testing.T) {
-	_, c := single(t, &program.Cluster{AutoSNI: true, AutoSANValidation: true, SNIHeader: "x-name", Service: program.Service{Host: "db.example.com"}})
+	_, c := single(t, &program.Cluster{AutoSNI: true, AutoSANValidation: true, SNIHeader: "x-name", Service: telemetry.Service{Host: "db.example.com"}})
 	for _, e := range []struct{ authority, header, sni, verify string }{
 		{"api.example.com", "", "api.example.com", "api.example.com"},
 		{"API.Example.com:8443", "", "api.example.com", "api.example.com"},

@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
@@ -243,10 +244,9 @@ func (b *clusterBase) setType(d *decoder, c *clusterv3.Cluster) error {
 // service reads what istiod says of the service behind the cluster, for telemetry.
 func (b *clusterBase) service(m *corev3.Metadata) {
 	istio := m.GetFilterMetadata()["istio"].GetFields()
-	b.out.Subset = istio["subset"].GetStringValue()
 	if list := istio["services"].GetListValue().GetValues(); len(list) > 0 {
 		s := list[0].GetStructValue().GetFields()
-		b.out.Service = program.Service{
+		b.out.Service = telemetry.Service{
 			Host: s["host"].GetStringValue(), Name: s["name"].GetStringValue(), Namespace: s["namespace"].GetStringValue(),
 		}
 	}

@@ -71,7 +71,7 @@ func (g *graph) listener(name string, r Resource, old *compiledListener) *compil
 		out.notes = append(notes, "access_log: "+err.Error())
 	}
 	if l.GetInternalListener() == nil {
-		c.socket(l, logs)
+		c.socket(l)
 	} else {
 		c.dispatch(l, logs)
 	}
@@ -167,8 +167,8 @@ func (l *compiledListener) filterChains() []*compiledChain {
 }
 
 // socket compiles a listener with an address: the HBONE port.
-func (c *listenerCompiler) socket(l *listenerv3.Listener, logs []filter.AccessLog) {
-	out := &program.Listener{Name: l.GetName(), Logs: logs}
+func (c *listenerCompiler) socket(l *listenerv3.Listener) {
+	out := &program.Listener{Name: l.GetName()}
 	var errs []error
 	addrs := []*corev3.Address{l.GetAddress()}
 	for _, a := range l.GetAdditionalAddresses() {

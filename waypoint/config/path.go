@@ -112,10 +112,7 @@ func (p *path) hops(e pathEnv) ([]program.Hop, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, h := range p.to.socket.hops {
-		h.ConnectTimeout = p.to.base.out.ConnectTimeout
-		hops = append(hops, h)
-	}
+	hops = append(hops, p.to.socket.hops...)
 	authority, ok := p.authority.eval(&e)
 	if !ok || authority == "" {
 		return nil, fmt.Errorf("listener %q: tunneling_config.hostname has no value for this endpoint; its metadata does not say where to go", p.listener)
@@ -129,19 +126,17 @@ func (p *path) hops(e pathEnv) ([]program.Hop, error) {
 		c.Headers = append(c.Headers, header.Field{Name: h.name, Value: v, ID: header.Lookup(h.name)})
 	}
 	to := &p.to.base.out
-	return append(hops, program.Hop{
-		Connect: c, HTTP2: to.HTTP2, IdleTimeout: to.IdleTimeout, MaxRequests: to.MaxRequests, ConnectTimeout: to.ConnectTimeout,
-	}), nil
+	return append(hops, program.Hop{Connect: c, HTTP2: to.HTTP2, IdleTimeout: to.IdleTimeout, MaxRequests: to.MaxRequests}), nil
 }
 
 // reach returns the hops up to the path's cluster.
 func (p *path) reach(e pathEnv, shared map[string]stateValue) ([]program.Hop, error) {
-	c, timeout := &p.to, p.to.base.out.ConnectTimeout
+	c := &p.to
 	switch {
 	case c.next != nil:
 		return c.next.hops(pathEnv{meta: c.nextMeta, passed: c.socket, state: shared})
 	case c.dial != "":
-		return []program.Hop{{Dial: c.dial, ConnectTimeout: timeout}}, nil
+		return []program.Hop{{Dial: c.dial}}, nil
 	}
 	// Envoy's order for ORIGINAL_DST: filter state, metadata, the restored local address.
 	dst := e.local
@@ -165,7 +160,7 @@ func (p *path) reach(e pathEnv, shared map[string]stateValue) ([]program.Hop, er
 	if o := c.base.orig.GetUpstreamPortOverride(); o != nil {
 		dst = netip.AddrPortFrom(dst.Addr(), uint16(o.GetValue()))
 	}
-	return []program.Hop{{Dial: dst.String(), ConnectTimeout: timeout}}, nil
+	return dial(dst), nil
 }
 
 func metadataKey(e *pathEnv, c *clusterv3.Cluster_OriginalDstLbConfig) (string, bool) {

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -56,9 +57,7 @@ type Cluster struct {
 	// AltStatName is how logs and spans call the cluster, if it is not empty.
 	AltStatName string
 	// Service is metadata istio.services[0], for telemetry.
-	Service Service
-	// Subset is metadata istio.subset.
-	Subset   string
+	Service  telemetry.Service
 	Metadata *corev3.Metadata
 
 	Refused error
@@ -74,9 +73,6 @@ type AnswerHeads struct {
 	MaxBytes, MaxFields int
 	Case                header.Case // header_key_format
 }
-
-// Service names the service that a cluster stands for.
-type Service struct{ Host, Name, Namespace string }
 
 // Protocol says how HTTP requests are sent upstream (HttpProtocolOptions).
 type Protocol uint8
@@ -138,8 +134,6 @@ type Hop struct {
 	TLS     *ClientTLS
 	Connect *Connect
 	Proxy   ProxyProtocol
-	// ConnectTimeout bounds this hop; 0: that of the cluster.
-	ConnectTimeout time.Duration
 	// HTTP2 and IdleTimeout are those of the cluster that the hop's connection belongs to (Connect only).
 	HTTP2       HTTP2
 	IdleTimeout time.Duration

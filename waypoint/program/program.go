@@ -43,8 +43,6 @@ type Listener struct {
 	Chain     *Chain
 	// TLS is the downstream context; nil means plaintext, which an HBONE listener never is.
 	TLS *ServerTLS
-	// Logs get a record for each connection that finds no chain.
-	Logs []filter.AccessLog
 	// Refused says why the listener serves nobody.
 	Refused error
 }
@@ -172,7 +170,6 @@ func NewFilter(f filter.HTTP) Filter {
 
 // TCP is a tcp_proxy.
 type TCP struct {
-	StatPrefix string
 	// Clusters has one entry with any weight, or several that share connections by weight.
 	Clusters    []WeightedCluster
 	TotalWeight uint32
@@ -186,15 +183,9 @@ type TCP struct {
 	// ConnectAttempts is how often a connection is tried, each time with an endpoint picked anew (max_connect_attempts).
 	ConnectAttempts int
 	// Tunnel is set when each session leaves as a CONNECT of its own (tunneling_config).
-	Tunnel *Tunneling
+	Tunnel bool
 	Logs   []filter.AccessLog
 	Wanted telemetry.Details // by the logs
-}
-
-// Tunneling is tcp_proxy.tunneling_config.
-type Tunneling struct {
-	Hostname string
-	UsePost  bool
 }
 
 // WeightedCluster names one of several destinations.

@@ -147,12 +147,12 @@ func (c *compiler) compile(rc *routev3.RouteConfiguration) (*Config, error) {
 
 func (c *compiler) virtualHost(v *routev3.VirtualHost, path string, cfg *Config) (*VirtualHost, error) {
 	defer func(around error) { c.refused = around }(c.refused)
-	host := &VirtualHost{Name: v.GetName(), Domains: v.GetDomains(), Metadata: v.GetMetadata(), Config: cfg,
+	host := &VirtualHost{Name: v.GetName(), Metadata: v.GetMetadata(), Config: cfg,
 		AttemptCount: v.GetIncludeRequestAttemptCount(), AttemptCountInResponse: v.GetIncludeAttemptCountInResponse(), TimeoutRetry: v.GetIncludeIsTimeoutRetryHeader()}
-	if len(host.Domains) == 0 {
+	if len(v.GetDomains()) == 0 {
 		return nil, errors.New("domains: there must be one at least")
 	}
-	for _, d := range host.Domains {
+	for _, d := range v.GetDomains() {
 		if err := cfg.hosts.add(d, host); err != nil {
 			return nil, err
 		}

@@ -43,7 +43,6 @@ type Config struct {
 type VirtualHost struct {
 	Level
 	Name       string
-	Domains    []string
 	Routes     []*Route
 	Metadata   *corev3.Metadata
 	RateLimits []RateLimit

@@ -234,7 +234,7 @@ func TestConnecting(t *testing.T) {
 			m.want(reset, nobody, "after 0s NFCF config_refused, refused_config a socket that is not known")
 		},
 		"nor can the tunnel": func(m *mesh) {
-			m.tcp.Tunnel = &program.Tunneling{}
+			m.tcp.Tunnel = true
 			m.begin()
 			m.want(reset, nobody, "after 0s NFCF config_refused, refused_config tcp_proxy.tunneling_config is not honoured on a service chain")
 		},

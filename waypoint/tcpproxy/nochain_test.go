@@ -1,7 +1,6 @@
 package tcpproxy
 
 import (
-	"log/slog"
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
@@ -21,7 +20,7 @@ func (r *resets) Reset(c message.ResetCode) { r.codes = append(r.codes, c) }
 
 // The chain may go between the moment at which a tunnel was dispatched to it and the session's own look at it.
 func TestChainThatIsGoneWhenTheSessionBegins(t *testing.T) {
-	env := &Env{Peer: func(*program.Endpoint, *hbone.Told) *telemetry.Peer { return nil }, Logger: slog.Default()}
+	env := &Env{Peer: func(*program.Endpoint, *hbone.Told) *telemetry.Peer { return nil }}
 	down := &resets{}
 	env.New(down, &filter.Conn{}, func() *program.Chain { return nil }).Serve(nil)
 	if len(down.codes) != 1 || env.Stats.Denied.Load() != 1 || env.Stats.Active.Load() != 0 {

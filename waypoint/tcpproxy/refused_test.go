@@ -31,7 +31,7 @@ func TestRefusedSessionsAreNotCounted(t *testing.T) {
 		Name: "c", Limits: program.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: 1},
 		Endpoints: []*program.Endpoint{{Key: "e", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1, Hops: []program.Hop{{Dial: "10.0.0.1:80"}}}},
 	}}})
-	env := &Env{Clusters: m, Peer: func(*program.Endpoint, *hbone.Told) *telemetry.Peer { return nil }, Logger: slog.New(slog.DiscardHandler)}
+	env := &Env{Clusters: m, Peer: func(*program.Endpoint, *hbone.Told) *telemetry.Peer { return nil }}
 	c := m.Get("c")
 	for range 3 {
 		here, there := net.Pipe()

@@ -95,7 +95,7 @@ func to(name string, addresses ...string) *program.Cluster {
 func (w *world) env() *Env {
 	m := cluster.NewManager(cluster.Options{Dialer: w, Logger: slog.New(slog.DiscardHandler)})
 	m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": to("c", "10.0.0.1:80"), "breaks": to("breaks", "10.0.0.3:80"), "empty": to("empty"), "closed": to("closed", "10.0.0.2:80"), "full": to("full", "10.0.0.1:80")}})
-	return &Env{Clusters: m, Peer: func(*program.Endpoint, *hbone.Told) *telemetry.Peer { return nil }, Logger: slog.New(slog.DiscardHandler)}
+	return &Env{Clusters: m, Peer: func(*program.Endpoint, *hbone.Told) *telemetry.Peer { return nil }}
 }
 
 // How sessions end, and what the log says of them. The client sends a word of four bytes and hears it again.
@@ -152,7 +152,7 @@ func TestSessions(t *testing.T) {
 		{name: "no endpoint", chain: program.Chain{TCP: &program.TCP{Clusters: []program.WeightedCluster{{Name: "empty"}}}}, flag: telemetry.FlagNoHealthyUpstream, reports: 1},
 		{name: "nobody listens", chain: program.Chain{TCP: &program.TCP{Clusters: []program.WeightedCluster{{Name: "closed"}}}}, flag: telemetry.FlagUpstreamConnectionFailure, reports: 1},
 		{name: "too many connections", chain: program.Chain{TCP: &program.TCP{Clusters: []program.WeightedCluster{{Name: "full"}}}}, flag: telemetry.FlagUpstreamOverflow, reports: 1},
-		{name: "a tunnel that is not honoured", chain: program.Chain{TCP: &program.TCP{Clusters: toServer, Tunnel: &program.Tunneling{}}}, details: "config_refused", flag: telemetry.FlagNoFilterConfigFound, reports: 1},
+		{name: "a tunnel that is not honoured", chain: program.Chain{TCP: &program.TCP{Clusters: toServer, Tunnel: true}}, details: "config_refused", flag: telemetry.FlagNoFilterConfigFound, reports: 1},
 		{name: "a refused chain", chain: program.Chain{TCP: &program.TCP{Clusters: toServer}, Refused: io.ErrUnexpectedEOF}, details: "config_refused", flag: telemetry.FlagNoFilterConfigFound, reports: 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
