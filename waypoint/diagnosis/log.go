@@ -36,6 +36,14 @@ type Count struct {
 // NewLog returns a log whose lines are among events.
 func NewLog(events *eventlog.Log) *Log { return &Log{events: events} }
 
+// Diagnose finds out why something failed, notes that in its record, and counts it. A nil Log counts nothing.
+func (l *Log) Diagnose(c *Case) {
+	c.Record.Failure = c.Failure()
+	if l != nil {
+		l.Tell(c.Record, c.Record.Failure)
+	}
+}
+
 // Tell counts a failure. r is not kept.
 func (l *Log) Tell(r *telemetry.Record, f *failures.Failure) {
 	l.counts[f.Cause].Add(1)

@@ -60,10 +60,7 @@ func (e *exchange) diagnose() {
 		c.Dispatch = e.cluster.Config().Internal
 	}
 	c.Limit, c.Setting = e.exceeded()
-	r.Failure = c.Failure()
-	if e.env.Failures != nil {
-		e.env.Failures.Tell(r, r.Failure)
-	}
+	e.env.Failures.Diagnose(&c)
 }
 
 // exceeded is how long the timeout was that has passed, and which setting that or another limit is.

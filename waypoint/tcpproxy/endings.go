@@ -46,8 +46,5 @@ func (s *Session) diagnose(tcp *program.TCP, d *filter.Denial) {
 			c.Limit, c.Setting = tcp.MaxDuration, "connectionPool.tcp.maxConnectionDuration"
 		}
 	}
-	r.Failure = c.Failure()
-	if s.env.Failures != nil {
-		s.env.Failures.Tell(r, r.Failure)
-	}
+	s.env.Failures.Diagnose(&c)
 }

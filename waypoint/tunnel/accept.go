@@ -137,7 +137,7 @@ func (p *port) overloaded(c *hbone.Conn) (refuse bool) {
 	}
 	info.Describe(&r)
 	r.Flags.Set(telemetry.FlagOverloadManagerTerminated)
-	p.server.failed(&r, diagnosis.Case{Cause: failures.Overload})
+	p.server.Failures.Diagnose(&diagnosis.Case{Record: &r, Cause: failures.Overload})
 	for _, to := range chain.HTTP.Logs {
 		to.Log(&r)
 	}

@@ -68,7 +68,7 @@ func (k *speakers) watch(s *Server, c *inner, chain *program.Chain) {
 		}
 		k.note(chain.Name, time.Now().Add(forGood))
 		r.Duration = telemetry.Took(time.Since(now))
-		s.failed(r, diagnosis.Case{Cause: failures.ServerFirst})
+		s.Failures.Diagnose(&diagnosis.Case{Record: r, Cause: failures.ServerFirst})
 	})
 }
 

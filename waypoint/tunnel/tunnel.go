@@ -101,13 +101,6 @@ func (s *Server) Recheck() {
 	s.Exchange.Recheck()
 }
 
-// failed notes in a record why something failed, and tells the log of failures.
-func (s *Server) failed(r *telemetry.Record, c diagnosis.Case) {
-	c.Record = r
-	r.Failure = c.Failure()
-	s.Failures.Tell(r, r.Failure)
-}
-
 // enter makes the inside of a CONNECT before it is answered. Envoy's answer to one that leads nowhere has two forms, and this is what
 // makes the difference: without sniffing the chain is picked at once and its absence is a 503; with sniffing the 200 comes first
 // and a reset follows.
@@ -134,7 +127,7 @@ func (s *Server) enter(x *filter.Exchange, a *exchange.Admission, to *program.Di
 	c.authority, _ = in.State.Get(filter.AuthorityKey)
 	c.leaf = to.Lookup(c.authority, in.Local)
 	if c.leaf == nil && (!in.Local.IsValid() || !to.Inspects(in.Local.Port())) {
-		s.logNoChain(in, to, false) // the exchange tells the log of failures
+		logNoChain(in, to, nil) // the exchange tells the log of failures
 		return nil
 	}
 	return c
@@ -207,7 +200,7 @@ func (c *inner) Serve(t message.Conn) {
 		chain = leaf.ForProtocol(c.protocol)
 	}
 	if chain == nil {
-		s.logNoChain(&c.info, to, true)
+		logNoChain(&c.info, to, s.Failures)
 		t.Reset(message.ConnectError)
 		return
 	}
@@ -295,7 +288,7 @@ func (anybody) OnReset(func(*message.ResetError)) {}
 func (s *Server) serveHTTP(t message.Conn, c *inner, chain *program.Chain, prefix []byte) {
 	if d := denied(t, chain, &c.info); d != nil {
 		if d.Cause != failures.Unknown {
-			s.failed(recordOf(&c.info, time.Now()), diagnosis.Case{Cause: d.Cause, Said: d.Why})
+			s.Failures.Diagnose(&diagnosis.Case{Record: recordOf(&c.info, time.Now()), Cause: d.Cause, Said: d.Why})
 		}
 		d.Hold(t)
 		t.Reset(message.ConnectError)
@@ -368,18 +361,12 @@ func recordOf(in *filter.Conn, now time.Time) *telemetry.Record {
 	return r
 }
 
-// logNoChain tells the listener's own log of a tunnel that leads nowhere, and with tell the log of failures, too.
-func (s *Server) logNoChain(in *filter.Conn, to *program.Dispatch, tell bool) {
+// logNoChain tells the listener's own log of a tunnel that leads nowhere, and the log of failures, unless that is nil.
+func logNoChain(in *filter.Conn, to *program.Dispatch, log *diagnosis.Log) {
 	r := recordOf(in, time.Now())
 	r.ResponseCodeDetails, r.NoChain = "filter_chain_not_found", true
 	r.Flags.Set(telemetry.FlagNoRouteFound)
-	c := diagnosis.Case{Cause: failures.NoService, Tunnel: in.Local, Dispatch: to}
-	if tell {
-		s.failed(r, c)
-	} else {
-		c.Record = r
-		r.Failure = c.Failure()
-	}
+	log.Diagnose(&diagnosis.Case{Record: r, Cause: failures.NoService, Tunnel: in.Local, Dispatch: to})
 	for _, l := range to.Logs {
 		l.Log(r)
 	}
