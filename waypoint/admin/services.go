@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
@@ -19,7 +20,7 @@ type service struct {
 	Healthy   int `json:"healthy"`
 	// Refused is why nobody is served at one of its ports.
 	Refused []string `json:"refused,omitempty"`
-	// What follows is there for one service only.
+	// What follows is there for one service only. Policies are those that a request to it has to pass, as namespace/name.
 	Policies []string          `json:"policies,omitempty"`
 	Routes   []string          `json:"routes,omitempty"`
 	Details  []serviceEndpoint `json:"details,omitempty"`
@@ -35,51 +36,91 @@ type serviceEndpoint struct {
 	Errors   uint64 `json:"errors"`
 }
 
-// servicesPage answers /services: all of them, by host name, or one with its details.
+// servicesPage answers /services: all of them, by host name, or one with its details. It goes through the whole Program.
 func (s *Server) servicesPage(w http.ResponseWriter, r *http.Request) {
-	views, clusters := s.src.Program().Services(), s.src.Clusters().All()
-	out := []service{}
-	if host := r.URL.Query().Get("host"); host != "" {
-		view := views[host]
-		if view == nil {
-			http.Error(w, "there is no service "+host, http.StatusNotFound)
-			return
+	only := r.URL.Query().Get("host")
+	all := map[string]*service{}
+	of := func(name string) *service { // nil: it is of no service that is asked for
+		host := name[strings.LastIndexByte(name, '|')+1:] // DIRECTION|PORT|SUBSET|HOST
+		if host == name || host == "" || only != "" && host != only {
+			return nil
 		}
-		out = append(out, describe(view, clusters, true))
-	} else {
-		for _, host := range slices.Sorted(maps.Keys(views)) {
-			out = append(out, describe(views[host], clusters, false))
+		if all[host] == nil {
+			all[host] = &service{Host: host}
 		}
+		return all[host]
+	}
+	p := s.src.Program()
+	for _, name := range slices.Sorted(maps.Keys(p.Clusters)) {
+		if v, c := of(name), s.src.Clusters().Get(name); v != nil && c != nil { // without c it came a moment ago
+			v.addEndpoints(c, only != "")
+		}
+	}
+	p.EachChain(func(c *program.Chain) {
+		if v := of(c.Name); v != nil {
+			v.addChain(c, only != "")
+		}
+	})
+	if only != "" && len(all) == 0 {
+		http.Error(w, "there is no service "+only, http.StatusNotFound)
+		return
+	}
+	out := []*service{}
+	for _, host := range slices.Sorted(maps.Keys(all)) {
+		v := all[host]
+		for _, list := range []*[]string{&v.Refused, &v.Policies, &v.Routes} {
+			slices.Sort(*list)
+			*list = slices.Compact(*list)
+		}
+		out = append(out, v)
 	}
 	answerJSON(w, out)
 }
 
-func describe(v *program.ServiceView, clusters map[string]*cluster.Cluster, details bool) service {
-	out := service{Host: v.Host, Refused: v.Refused}
-	for _, name := range v.Clusters {
-		c := clusters[name]
-		if c == nil {
-			continue // it came a moment ago
+func (v *service) addEndpoints(c *cluster.Cluster, details bool) {
+	for _, h := range c.Hosts() {
+		health := healthFlags(h)
+		v.Endpoints++
+		if health == healthy {
+			v.Healthy++
 		}
-		for _, h := range c.Hosts() {
-			health := healthFlags(h)
-			out.Endpoints++
-			if health == healthy {
-				out.Healthy++
-			}
-			if details {
-				e := h.Endpoint()
-				out.Details = append(out.Details, serviceEndpoint{
-					Cluster: name, Address: e.Display, Workload: workload(e.Workload), Health: health,
-					Active: positive(h.Active()), Requests: h.Stats.RequestsTotal.Load(), Errors: h.Stats.RequestsError.Load(),
-				})
-			}
+		if details {
+			e := h.Endpoint()
+			v.Details = append(v.Details, serviceEndpoint{
+				Cluster: c.Name, Address: e.Display, Workload: workload(e.Workload), Health: health,
+				Active: positive(h.Active()), Requests: h.Stats.RequestsTotal.Load(), Errors: h.Stats.RequestsError.Load(),
+			})
 		}
 	}
-	if details {
-		out.Policies, out.Routes = v.Policies, v.Routes
+}
+
+func (v *service) addChain(c *program.Chain, details bool) {
+	if c.Refused != nil {
+		v.Refused = append(v.Refused, c.Refused.Error())
 	}
-	return out
+	if !details {
+		return
+	}
+	for _, f := range c.Network {
+		v.addPolicies(f)
+	}
+	if c.HTTP == nil || c.HTTP.Routes == nil { // with neither routes nor filters, it refuses
+		return
+	}
+	for _, f := range c.HTTP.Filters {
+		v.addPolicies(f.HTTP)
+	}
+	for _, h := range c.HTTP.Routes.VirtualHosts {
+		for _, r := range h.Routes {
+			v.Routes = append(v.Routes, r.Name)
+		}
+	}
+}
+
+func (v *service) addPolicies(of any) {
+	if f, ok := of.(filter.Enforcer); ok {
+		v.Policies = append(v.Policies, f.Policies()...)
+	}
 }
 
 // workload is the name in istio's metadata of an endpoint: WORKLOAD;NAMESPACE;SERVICE;REVISION;CLUSTER.

@@ -152,3 +152,37 @@ func (d *Dispatch) Inspects(port uint16) bool {
 func (d *Dispatch) InspectsTLS(port uint16) bool {
 	return d.TLSInspector && !d.TLSInspectorDisabled.Has(port)
 }
+
+// EachChain calls f for each filter chain that a tunnel may come to, once.
+func (p *Program) EachChain(f func(*Chain)) {
+	seen := map[*Chain]bool{nil: true}
+	leaf := func(m *ProtocolMatch) {
+		if m == nil {
+			return
+		}
+		for _, c := range []*Chain{m.Chain, m.HTTP10, m.HTTP11, m.H2C, m.Else} {
+			if !seen[c] {
+				seen[c] = true
+				f(c)
+			}
+		}
+	}
+	ports := func(m *PortMatch) {
+		if m == nil {
+			return
+		}
+		leaf(m.Any)
+		for _, next := range m.Ports {
+			leaf(next)
+		}
+	}
+	for _, d := range p.Dispatches {
+		ports(d.Else)
+		for _, m := range d.Authorities {
+			ports(m)
+		}
+		if d.Ranges != nil {
+			d.Ranges.All(func(_ netip.Prefix, m *PortMatch) { ports(m) })
+		}
+	}
+}
