@@ -8,9 +8,7 @@ import (
 
 // hostSet is hosts to pick from. A pick by weight costs the same few steps however many there are, and takes no lock.
 type hostSet struct {
-	hosts []*Host
-	// uniform: all weights are equal, so weights need not be looked at.
-	uniform bool
+	hosts   []*Host
 	weight  uint64   // sum of weights
 	upTo    []uint64 // for each host, the sum of the weights up to its own
 	divisor uint64   // the greatest that all weights have
@@ -19,19 +17,18 @@ type hostSet struct {
 }
 
 func (g *hostSet) add(h *Host) {
-	w := h.Endpoint().Weight
-	if len(g.hosts) > 0 && g.hosts[0].Endpoint().Weight != w {
-		g.uniform = false
-	}
 	g.hosts = append(g.hosts, h)
-	share := uint64(max(w, 1))
+	share := uint64(max(h.Endpoint().Weight, 1))
 	g.weight += share
 	g.upTo = append(g.upTo, g.weight)
 	g.divisor = commonDivisor(g.divisor, share)
 }
 
+// uniform tells whether all weights are equal, so that they need not be looked at.
+func (g *hostSet) uniform() bool { return g.weight == g.divisor*uint64(len(g.hosts)) }
+
 func (g *hostSet) random() *Host {
-	if g.uniform {
+	if g.uniform() {
 		return g.hosts[rand.IntN(len(g.hosts))]
 	}
 	return g.at(rand.Uint64N(g.weight))

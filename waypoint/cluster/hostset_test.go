@@ -8,7 +8,7 @@ import (
 )
 
 func weighted(weights ...uint32) *hostSet {
-	g := &hostSet{uniform: true}
+	g := &hostSet{}
 	for i, w := range weights {
 		h := &Host{Key: fmt.Sprint(i)}
 		h.setEndpoint(&program.Endpoint{Key: h.Key, Weight: w}, false)

@@ -176,7 +176,7 @@ func (h *Host) warmth(s *program.SlowStart) float64 {
 func (c *Cluster) pickFrom(v *view, l *hostSet) *Host {
 	switch v.cfg.LB.Policy {
 	case program.RoundRobin:
-		if l.uniform {
+		if l.uniform() {
 			return l.hosts[c.rr.Add(1)%uint64(len(l.hosts))]
 		}
 		return l.evenly(c.rr.Add(1))

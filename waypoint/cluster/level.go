@@ -42,7 +42,7 @@ func (c *Cluster) levelsLocked(hosts []*Host, cfg *program.Cluster) []level {
 	for _, h := range hosts {
 		p := int(h.Endpoint().Priority)
 		for len(ls) <= p {
-			ls = append(ls, level{hostSet: hostSet{uniform: true}})
+			ls = append(ls, level{})
 		}
 		ls[p].total++
 		if h.usable() {
@@ -54,7 +54,7 @@ func (c *Cluster) levelsLocked(hosts []*Host, cfg *program.Cluster) []level {
 		l := &ls[i]
 		// Envoy: strictly fewer healthy than the threshold; istiod sends 0, and then nothing panics.
 		if l.total > 0 && float64(l.healthy)*100/float64(l.total) < lb.PanicThreshold {
-			l.hostSet, l.panicked = hostSet{uniform: true}, true
+			l.hostSet, l.panicked = hostSet{}, true
 			for _, h := range hosts {
 				if int(h.Endpoint().Priority) == i {
 					h.silence.avoided.Store(false)
@@ -97,7 +97,7 @@ func (l *level) byLocality(hosts []*Host, priority uint32) {
 		if !ok {
 			i = len(all)
 			index[ep.Locality] = i
-			all = append(all, locality{hostSet: hostSet{uniform: true}, config: ep.LocalityWeight})
+			all = append(all, locality{config: ep.LocalityWeight})
 		}
 		all[i].total++
 		if h.usable() {
@@ -117,22 +117,25 @@ func (l *level) byLocality(hosts []*Host, priority uint32) {
 // shares is the part of each host in a table. With localities it is the host's part of its locality's, and a locality's part does
 // not shrink with its health: its hosts take over from each other, as in Envoy.
 func (l *level) shares() []part {
-	var out []part
 	if len(l.localities) == 0 {
-		for _, h := range l.hosts {
-			out = append(out, part{h, float64(max(h.Endpoint().Weight, 1)) / float64(l.weight)})
-		}
-		return out
+		return l.appendShares(nil, 1)
 	}
+	var out []part
 	var sum float64
 	for i := range l.localities {
 		sum += float64(l.localities[i].config)
 	}
 	for i := range l.localities {
 		loc := &l.localities[i]
-		for _, h := range loc.hosts {
-			out = append(out, part{h, float64(loc.config) / sum * float64(max(h.Endpoint().Weight, 1)) / float64(loc.hostSet.weight)})
-		}
+		out = loc.appendShares(out, float64(loc.config)/sum)
+	}
+	return out
+}
+
+// appendShares divides a part of a table among the hosts, by weight.
+func (g *hostSet) appendShares(out []part, size float64) []part {
+	for _, h := range g.hosts {
+		out = append(out, part{h, size * float64(max(h.Endpoint().Weight, 1)) / float64(g.weight)})
 	}
 	return out
 }

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
@@ -30,7 +31,7 @@ type Options struct {
 	// Reach bounds where names lead that clients choose.
 	Reach  Reach
 	Logger *slog.Logger
-	H2     H2Options // what a hop or a cluster says of its connections comes before it
+	H2     h2.Options // of all HTTP/2 connections; what a hop or a cluster says of its connections comes before it
 }
 
 // Manager holds the runtime state of all clusters. All methods may be called from any goroutine.

@@ -17,9 +17,6 @@ import (
 // maxStreams is how many streams a pool puts on one connection: what Envoy and ztunnel do, and what both advertise at least.
 const maxStreams = 100
 
-// H2Options is what the HTTP/2 connections of all pools have in common.
-type H2Options = h2.Options
-
 // Pool shares HTTP/2 connections by key. A connection whose output is blocked, that has maxStreams streams, or that got a GOAWAY
 // takes no new stream; when none is left another is dialled, once for all who wait, and never under the lock.
 type Pool struct {
