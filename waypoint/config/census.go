@@ -51,25 +51,17 @@ type finding struct {
 	example string
 }
 
-// refused is the error that joins the refused fields, without those that somebody else refuses; nil if there is none.
-func (t *tally) refused() error {
-	var errs []error
-	for _, f := range t.found {
-		if f.Class == fields.Refused && !f.Elsewhere {
-			errs = append(errs, fmt.Errorf("field %s: %s", f.Path, f.Why))
-		}
-	}
-	slices.SortFunc(errs, func(a, b error) int { return cmp.Compare(a.Error(), b.Error()) })
-	return errors.Join(errs...)
-}
-
-// refusedBy joins what the parts of one resource refuse.
-func refusedBy(ts []*tally) error {
+// refusedBy joins the refused fields of the parts of one resource, without those that somebody else refuses; nil if there is none.
+func refusedBy(ts ...*tally) error {
 	var errs []error
 	for _, t := range ts {
-		if err := t.refused(); err != nil {
-			errs = append(errs, err)
+		first := len(errs)
+		for _, f := range t.found {
+			if f.Class == fields.Refused && !f.Elsewhere {
+				errs = append(errs, fmt.Errorf("field %s: %s", f.Path, f.Why))
+			}
 		}
+		slices.SortFunc(errs[first:], func(a, b error) int { return cmp.Compare(a.Error(), b.Error()) })
 	}
 	return errors.Join(errs...)
 }
@@ -137,16 +129,15 @@ func (w *walker) count(r *fields.Rule, example func() string) {
 
 // rule finds the rule of a field.
 func (c *census) rule(fd protoreflect.FieldDescriptor) *fields.Rule {
-	if r := c.byField[fd]; r != nil {
-		return r
+	r := c.byField[fd]
+	if r == nil {
+		r = c.table.Of(fd)
+		c.byField[fd] = r
 	}
-	// Not fd.FullName(): that of an extension field does not name the message.
-	path := string(fd.ContainingMessage().FullName()) + "." + string(fd.Name())
-	r := c.path(path, fd.ContainingMessage().FullName())
-	c.byField[fd] = r
 	return r
 }
 
+// path finds the rule of what is no field of a message that is linked in.
 func (c *census) path(path string, message protoreflect.FullName) *fields.Rule {
 	if r := c.table.Rules[path]; r != nil {
 		return r

@@ -77,7 +77,7 @@ func (g *graph) cluster(name string) *program.Cluster {
 		counted, err = g.largeEndpoints(c, out, large, from)
 	}
 	if err == nil && counted != nil {
-		err = counted.refused()
+		err = refusedBy(counted)
 	}
 	if err != nil {
 		out.Refused = errors.Join(out.Refused, fmt.Errorf("endpoints: %w", err))
@@ -124,7 +124,7 @@ func (g *graph) compileBase(name string, raw []byte) *clusterBase {
 		d := newDecoder()
 		like = d.base(m)
 		like.findings = []*tally{g.census.take(d, m)}
-		like.out.Refused = errors.Join(like.out.Refused, refusedBy(like.findings))
+		like.out.Refused = errors.Join(like.out.Refused, refusedBy(like.findings...))
 		g.common.clusters[string(rest)] = like
 	}
 	m := &clusterv3.Cluster{}
@@ -134,7 +134,7 @@ func (g *graph) compileBase(name string, raw []byte) *clusterBase {
 	b := like.own(m)
 	b.out.Name = name
 	b.findings = append(slices.Clip(like.findings), g.census.take(newDecoder(), m))
-	b.out.Refused = errors.Join(b.out.Refused, refusedBy(b.findings[1:]))
+	b.out.Refused = errors.Join(b.out.Refused, refusedBy(b.findings[1:]...))
 	return b
 }
 

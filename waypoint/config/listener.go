@@ -94,7 +94,7 @@ func (c *listenerCompiler) forwards(chain *chainField) bool {
 	}
 	p := c.compilePath(c.listener, fc, c.opt.Baggage)
 	c.out.findings = []*tally{c.census.take(c.decoder, c.listener, fc)}
-	if err := errors.Join(chain.invalid, refusedBy(c.out.findings)); err != nil && p.err == nil {
+	if err := errors.Join(chain.invalid, refusedBy(c.out.findings...)); err != nil && p.err == nil {
 		p.err = fmt.Errorf("listener %q: %w", p.listener, err)
 	}
 	c.out.template = p
@@ -200,7 +200,7 @@ func (c *listenerCompiler) socket(l *listenerv3.Listener) {
 		errs = append(errs, fmt.Errorf("filter_chains: %d chains picked by filter_chain_match; a listener with a socket can have one chain that takes everything", len(chains)))
 	}
 	c.out.socket, c.out.findings = out, []*tally{c.census.take(c.decoder, l)}
-	out.Refused = errors.Join(append(errs, refusedBy(c.out.findings))...)
+	out.Refused = errors.Join(append(errs, refusedBy(c.out.findings...))...)
 }
 
 func listenAddress(a *corev3.Address) (netip.AddrPort, error) {
@@ -271,7 +271,7 @@ func (c *listenerCompiler) dispatch(l *listenerv3.Listener, logs []filter.Access
 	}
 	c.out.dispatch, c.out.ranges = out, m.kept
 	c.out.findings, c.out.notes = append(m.findings, c.census.take(c.decoder, l)), append(c.out.notes, m.refused...)
-	out.Refused = errors.Join(append(errs, refusedBy(c.out.findings))...)
+	out.Refused = errors.Join(append(errs, refusedBy(c.out.findings...))...)
 }
 
 func takesAll(ch *compiledChain) *program.PortMatch {

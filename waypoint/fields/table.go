@@ -65,17 +65,14 @@ type Table struct {
 	secure []string
 }
 
-// load parses the table once.
-var load = sync.OnceValue(func() *Table {
+// Load returns the table, which is parsed once.
+var Load = sync.OnceValue(func() *Table {
 	t, err := parse(text)
 	if err != nil {
 		panic(err) // it is part of the program, and a test reads it
 	}
 	return t
 })
-
-// Load returns the table.
-func Load() *Table { return load() }
 
 // Of is the rule of a field.
 func (t *Table) Of(fd protoreflect.FieldDescriptor) *Rule {
