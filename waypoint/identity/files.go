@@ -72,40 +72,33 @@ func filePaths(name string) ([]string, error) {
 }
 
 func (s *Store) loadFile(e *entry, paths []string) error {
-	switch {
-	case e.name == systemRoots:
+	if e.name == systemRoots {
 		for _, p := range paths {
 			if pem, err := readFile(s.root, p); err == nil {
 				return s.set(e.name, contentVersion(pem), anchorSecret(e.name, parsablePEM(pem), nil))
 			}
 		}
 		return fmt.Errorf("no CA bundle of the operating system found in %s; the image needs one", strings.Join(paths, ", "))
-	case len(paths) == 1:
-		pem, err := readFile(s.root, paths[0])
-		if err != nil {
-			return err
-		}
-		return s.set(e.name, contentVersion(pem), anchorSecret(e.name, pem, nil))
 	}
-	chain, err := readFile(s.root, paths[0])
+	certs, err := readFile(s.root, paths[0])
 	if err != nil {
 		return err
+	}
+	if len(paths) == 1 {
+		return s.set(e.name, contentVersion(certs), anchorSecret(e.name, certs, nil))
 	}
 	key, err := readFile(s.root, paths[1])
 	if err != nil {
 		return err
 	}
-	return s.set(e.name, contentVersion(chain), certificateSecret(e.name, chain, key))
+	return s.set(e.name, contentVersion(certs), certificateSecret(e.name, certs, key))
 }
 
 // parsablePEM drops from an operating system's bundle the certificates that crypto/x509 refuses (a few
 // old roots have negative serial numbers); one odd root must not disable all others.
 func parsablePEM(data []byte) []byte {
 	var out bytes.Buffer
-	for _, block := range pemBlocks(data) {
-		if block.Type != "CERTIFICATE" {
-			continue
-		}
+	for _, block := range pemBlocks(data, "CERTIFICATE") {
 		if _, err := x509.ParseCertificate(block.Bytes); err == nil {
 			out.Write(pem.EncodeToMemory(block))
 		}

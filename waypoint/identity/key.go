@@ -16,6 +16,7 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 )
 
@@ -108,15 +109,10 @@ var errNoCertificates = errors.New("no PEM certificate in the data")
 // be read (its serial number is negative, or its key of a kind that Go does not know) is left out and named: the bundle then trusts
 // fewer peers and never more. An error says that none is left.
 func parseRoots(data []byte) (certs []*x509.Certificate, leftOut []string, err error) {
-	n := 0
-	for _, block := range pemBlocks(data) {
-		if block.Type != "CERTIFICATE" && block.Type != "TRUSTED CERTIFICATE" && block.Type != "X509 CERTIFICATE" {
-			continue
-		}
-		n++
+	for i, block := range pemBlocks(data, "CERTIFICATE", "TRUSTED CERTIFICATE", "X509 CERTIFICATE") {
 		c, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
-			leftOut = append(leftOut, fmt.Sprintf("certificate %d (SHA-256 %x): %v", n, sha256.Sum256(block.Bytes), err))
+			leftOut = append(leftOut, fmt.Sprintf("certificate %d (SHA-256 %x): %v", i+1, sha256.Sum256(block.Bytes), err))
 			continue
 		}
 		certs = append(certs, c)
@@ -142,10 +138,7 @@ func poolOf(certs []*x509.Certificate) *x509.CertPool {
 // parseCRLs reads every X509 CRL block.
 func parseCRLs(data []byte) ([]*x509.RevocationList, error) {
 	var lists []*x509.RevocationList
-	for _, block := range pemBlocks(data) {
-		if block.Type != "X509 CRL" {
-			continue
-		}
+	for _, block := range pemBlocks(data, "X509 CRL") {
 		l, err := x509.ParseRevocationList(block.Bytes)
 		if err != nil {
 			return nil, fmt.Errorf("revocation list %d: %w", len(lists), err)
@@ -158,11 +151,12 @@ func parseCRLs(data []byte) ([]*x509.RevocationList, error) {
 	return lists, nil
 }
 
-// pemBlocks decodes all blocks of data.
-func pemBlocks(data []byte) []*pem.Block {
-	var out []*pem.Block
+// pemBlocks decodes the blocks of data that are of these kinds.
+func pemBlocks(data []byte, kinds ...string) (out []*pem.Block) {
 	for block, rest := pem.Decode(data); block != nil; block, rest = pem.Decode(rest) {
-		out = append(out, block)
+		if slices.Contains(kinds, block.Type) {
+			out = append(out, block)
+		}
 	}
 	return out
 }
