@@ -16,14 +16,11 @@ type table interface {
 	at(hash uint64, attempt int) *Host
 }
 
-// part is a host's part of the table; the parts of all hosts are 1 together.
+// part is a host's part of the table; the parts of all hosts are 1 together. A host is hashed by its address as Envoy prints it.
 type part struct {
 	host *Host
 	size float64
 }
-
-// hashKey is what stands for a host: its address as Envoy prints it.
-func (h *Host) hashKey() string { return h.Endpoint().Display }
 
 // maxRing is RingHashLbConfig.maximum_ring_size, Envoy's default and the most that it takes.
 const maxRing = 8 << 20
@@ -50,7 +47,7 @@ func newRing(shares []part, size uint64) ring {
 	for _, s := range shares {
 		target += scale * s.size
 		for i := 0; float64(len(r)) < target && len(r) < maxRing; i++ {
-			key = append(append(key[:0], s.host.hashKey()...), '_')
+			key = append(append(key[:0], s.host.Display()...), '_')
 			r = append(r, point{xxhash.Sum64(strconv.AppendInt(key, int64(i), 10)), s.host})
 		}
 	}
@@ -88,7 +85,7 @@ func newMaglev(shares []part, size uint64) maglev {
 	most := 0.0
 	orders := make([]order, len(shares))
 	for i, s := range shares {
-		key := s.host.hashKey()
+		key := s.host.Display()
 		seeded := xxhash.NewWithSeed(1)
 		_, _ = seeded.WriteString(key) // a hash takes everything
 		orders[i] = order{offset: xxhash.Sum64String(key) % n, skip: seeded.Sum64()%(n-1) + 1}
