@@ -92,9 +92,7 @@ func proxy(ctx context.Context, args []string, extensions []extend.Extension) er
 	if err := store.SetExtraAnchors(b.ExtraAnchors); err != nil {
 		return fmt.Errorf("ProxyConfig.caCertificatesPem: %w", err)
 	}
-	registry := metrics.NewRegistry(metrics.MeshOptions{
-		Version: b.Node.GetMetadata().GetFields()["ISTIO_VERSION"].GetStringValue(), Buckets: b.Stats.Buckets, Idle: b.Stats.EvictionInterval,
-	}, log)
+	registry := waypoint.NewRegistry(b.Node, metrics.MeshOptions{Buckets: b.Stats.Buckets, Idle: b.Stats.EvictionInterval}, log)
 	b.Identity.Log, b.Identity.Node, b.Identity.CSR.Observe = log, b.Node, admin.CertificateRequests(registry.Agent)
 	source, err := identity.NewSource(b.Identity)
 	if err != nil {

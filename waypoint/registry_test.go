@@ -1,0 +1,30 @@
+package waypoint_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	"istio.io/api/envoy/extensions/stats"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+)
+
+// A Telemetry resource may label metrics with what the node says of itself.
+func TestLabelsOfMetricsKnowTheNode(t *testing.T) {
+	r := waypoint.NewRegistry(&corev3.Node{Id: "waypoint~1"}, metrics.MeshOptions{}, nil)
+	chain, unhonoured := r.Mesh.Chain(&stats.PluginConfig{Reporter: stats.Reporter_SERVER_GATEWAY, Metrics: []*stats.MetricConfig{
+		{Name: "requests_total", Dimensions: map[string]string{"node": "node.id"}},
+	}})
+	if len(unhonoured) > 0 {
+		t.Fatal(unhonoured)
+	}
+	chain.ObserveHTTP(&telemetry.Record{Start: time.Now(), Protocol: telemetry.HTTP11, ResponseCode: 200})
+	var got strings.Builder
+	if err := r.WriteProxy(&got); err != nil || !strings.Contains(got.String(), `node="waypoint~1"`) {
+		t.Errorf("error %v, metrics:\n%s", err, &got)
+	}
+}
