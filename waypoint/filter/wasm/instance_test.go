@@ -241,3 +241,35 @@ func TestNamesAreBounded(t *testing.T) {
 		t.Errorf("%d properties, %d metrics", set, defined)
 	}
 }
+
+// trailed is a body with trailers.
+type trailed struct {
+	parts
+	trailers header.Fields
+}
+
+func (b *trailed) Trailer() *header.Fields { return &b.trailers }
+
+// A plugin that holds an answer back is shown its trailers, and lets it go then, also if it has no function for those of requests.
+func TestHeldAnswerEndsWithItsTrailers(t *testing.T) {
+	f, _ := start(t, "")
+	f.plugin.module.has[onRequestTrailers] = false
+	defer func() { f.plugin.module.has[onRequestTrailers] = true }()
+	x := filtertest.New("GET", "/", "x-do: response-body")
+	f.Request(x)
+	x.Response = &message.Head{Status: 200}
+	from := &trailed{parts: make(parts, 1)}
+	from.trailers.SetName("x-sum", "1")
+	from.parts <- "hello"
+	close(from.parts)
+	came := make(chan string, 1)
+	go func() { came <- read(t, newPassage(x.Local(f).(*stream), response, from)) }()
+	select {
+	case got := <-came:
+		if got != "hello" {
+			t.Errorf("%q", got)
+		}
+	case <-time.After(20 * time.Second):
+		t.Error("the answer is held for ever")
+	}
+}

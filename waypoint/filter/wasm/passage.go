@@ -169,7 +169,7 @@ func (b *passage) show(piece []byte, last bool) error {
 		d.trailers = b.trailers // the plugin may add some
 	}
 	paused, err := s.show(b.which, eventsOf[b.which].body, uint64(len(b.held)), last && !came)
-	if err == nil && came && (!paused || s.f.plugin.module.has[onRequestTrailers]) {
+	if err == nil && came && (!paused || s.f.plugin.module.has[eventsOf[b.which].trailers]) {
 		paused, err = s.show(b.which, eventsOf[b.which].trailers, uint64(b.trailers.Len()), false)
 	}
 	if err == nil && paused && last {
