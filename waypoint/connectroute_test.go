@@ -1,0 +1,45 @@
+package waypoint_test
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+)
+
+// A CONNECT comes over mutual TLS, so a route that asks for a verified client certificate takes it, and one that asks for none does not.
+func TestRouteOfAConnectSeesTheCertificate(t *testing.T) {
+	t.Parallel()
+	answer := func(certificate bool, status uint32) *routev3.Route {
+		return &routev3.Route{
+			Match: &routev3.RouteMatch{
+				PathSpecifier: &routev3.RouteMatch_ConnectMatcher_{ConnectMatcher: &routev3.RouteMatch_ConnectMatcher{}},
+				TlsContext:    &routev3.RouteMatch_TlsContextMatchOptions{Presented: wrapperspb.Bool(certificate), Validated: wrapperspb.Bool(certificate)},
+			},
+			Action: &routev3.Route_DirectResponse{DirectResponse: &routev3.DirectResponseAction{Status: status}},
+		}
+	}
+	m := sampleMesh(t)
+	m.editListener("connect_terminate", func(l *listenerv3.Listener) {
+		filters := l.GetFilterChains()[0].GetFilters()
+		config := filters[len(filters)-1].GetTypedConfig()
+		var h hcmv3.HttpConnectionManager
+		must(t, config.UnmarshalTo(&h))
+		host := h.GetRouteConfig().GetVirtualHosts()[0]
+		host.Routes = slices.Insert(host.GetRoutes(), 0, answer(false, 401), answer(true, 403))
+		must(t, config.MarshalFrom(&h))
+	})
+	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	_, err := m.client("sleep").tunnel(httpVIP)
+	if status := (*hbone.StatusError)(nil); !errors.As(err, &status) || status.Status != 403 {
+		t.Errorf("got %v, want 403", err)
+	}
+}
