@@ -68,7 +68,7 @@ func (g *graph) listener(name string, r Resource, old *compiledListener) *compil
 	c.defaultChain()
 	logs, notes, err := c.opt.accessLogs(l.GetAccessLog())
 	if out.notes = notes; err != nil {
-		out.notes = append(notes, "access_log: "+err.Error())
+		out.notes = append(out.notes, "access_log: "+err.Error())
 	}
 	if l.GetInternalListener() == nil {
 		c.socket(l)
@@ -270,7 +270,8 @@ func (c *listenerCompiler) dispatch(l *listenerv3.Listener, logs []filter.Access
 		out.Ranges = program.NewRanges(0)
 	}
 	c.out.dispatch, c.out.ranges = out, m.kept
-	c.out.findings, c.out.notes = append(m.findings, c.census.take(c.decoder, l)), append(c.out.notes, m.refused...)
+	c.out.findings = slices.Concat(m.findings, []*tally{c.census.take(c.decoder, l)})
+	c.out.notes = append(c.out.notes, m.refused...)
 	out.Refused = errors.Join(append(errs, refusedBy(c.out.findings...))...)
 }
 
