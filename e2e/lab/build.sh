@@ -1,13 +1,19 @@
 #!/usr/bin/env bash
-# Builds the control plane that the lab runs, and kubectl: etcd, kube-apiserver and kube-controller-manager from the modules pinned in
-# kubernetes/, pilot-discovery (istiod) and istioctl from those of e2e itself, whose tests link the same packages: on a machine that has
-# built those, istiod takes a minute. kubernetes/go.mod has the versions of e2e/go.mod wherever both need a module, for the same reason. The CRDs of the same modules are put beside them. No image, no package of the distribution.
+# Provides the control plane that the lab runs, with kubectl and the CRDs. No image is needed.
+#
+# pilot-discovery (istiod) and istioctl are built from the modules of e2e itself, whose tests link the same packages: on a machine that has built those,
+# istiod takes a minute.
+#
+# etcd, kube-apiserver, kube-controller-manager and kubectl are conda-forge's where micromamba can install them, which takes seconds. Otherwise the newest
+# release is built from the modules pinned in kubernetes/, which takes many minutes. kubernetes/go.mod has the versions of e2e/go.mod wherever both need a
+# module, so that it is compiled once.
 #
 # Results are kept in cache folders named after the pins, so a second run takes no time and a changed pin never meets an old binary.
 # The last line printed is the folder that has everything.
 #
-#   GOWAYPOINT_LAB_CACHE  where the folders are kept
-#                         (default ${XDG_CACHE_HOME:-$HOME/.cache}/gowaypoint-lab)
+#   GOWAYPOINT_LAB_CACHE   where the folders are kept
+#                          (default ${XDG_CACHE_HOME:-$HOME/.cache}/gowaypoint-lab)
+#   GOWAYPOINT_LAB_NEWEST  not empty: build the newest Kubernetes, also where there is a package
 set -euo pipefail
 cd "$(dirname "$0")"
 
@@ -24,7 +30,9 @@ flock 9
 
 # pins FILE... names a cache folder after what is built there.
 pins() { cat build.sh "$@" | sha256sum | cut -c1-16; }
-kubernetes=$cache/kubernetes-$(pins kubernetes/go.mod kubernetes/go.sum)
+built=$cache/kubernetes-$(pins kubernetes/go.mod kubernetes/go.sum)
+packages=(kubernetes-server=1.34.3 kubernetes-client=1.34.3 etcd=3.4.16)
+packaged=$cache/packages-$(pins)
 istio=$cache/istio-$(pins ../go.mod ../go.sum)
 
 # On a fresh machine nothing has fetched them yet.
@@ -49,10 +57,25 @@ build() {
 	echo "built $4 in $((SECONDS - began)) s" >&2
 }
 
-build kubernetes "$kubernetes" go.etcd.io/etcd/server/v3 etcd
-build kubernetes "$kubernetes" k8s.io/kubernetes/cmd/kube-apiserver kube-apiserver
-build kubernetes "$kubernetes" k8s.io/kubernetes/cmd/kube-controller-manager kube-controller-manager
-build kubernetes "$kubernetes" k8s.io/kubernetes/cmd/kubectl kubectl
+# packaged installs the packages, unless they are there already. They need none of their dependencies, among which is all that a node runs.
+packaged() {
+	[[ -e $packaged/done ]] && return
+	command -v micromamba >/dev/null || return
+	echo "installing ${packages[*]}" >&2
+	rm -rf "$packaged"
+	micromamba create --quiet --yes --no-deps --root-prefix "$cache/micromamba" --prefix "$packaged" --override-channels -c conda-forge "${packages[@]}" >&2 &&
+		touch "$packaged/done"
+}
+
+if [[ -z ${GOWAYPOINT_LAB_NEWEST:-} ]] && packaged; then
+	kubernetes=$packaged
+else
+	kubernetes=$built
+	build kubernetes "$built" go.etcd.io/etcd/server/v3 etcd
+	for name in kube-apiserver kube-controller-manager kubectl; do
+		build kubernetes "$built" k8s.io/kubernetes/cmd/$name $name
+	done
+fi
 build .. "$istio" istio.io/istio/pilot/cmd/pilot-discovery pilot-discovery
 build .. "$istio" istio.io/istio/istioctl/cmd/istioctl istioctl
 
@@ -70,6 +93,7 @@ if [[ ! -e $istio/crds/done ]]; then
 	done
 	touch "$istio/crds/done"
 fi
-ln -sf "$kubernetes"/bin/* "$istio/bin/"
+ln -sf "$kubernetes"/bin/{etcd,kube-apiserver,kube-controller-manager,kubectl} "$istio/bin/"
+echo "Kubernetes is that of $kubernetes" >&2
 
 echo "$istio"

@@ -5,8 +5,7 @@
 //	sudo make lab        or        cd e2e && go test -tags lab ./lab/... -count=1 -v
 //
 // What is real: etcd, kube-apiserver, kube-controller-manager, istiod and
-// istioctl, built by build.sh from the modules pinned in kubernetes/ and in
-// e2e/go.mod; every manifest istioctl would install, but for workloads and
+// istioctl, which build.sh provides; every manifest istioctl would install, but for workloads and
 // webhooks; the Deployment that istiod makes of a Gateway; our binary, run from
 // that Deployment.
 //
@@ -48,11 +47,12 @@
 // # Variables
 //
 //	GOWAYPOINT_LAB_CACHE      where build.sh keeps the control plane (~/.cache/gowaypoint-lab)
+//	GOWAYPOINT_LAB_NEWEST     not empty: build the newest Kubernetes, also where micromamba can install one
 //	GOWAYPOINT_LAB_WAYPOINT   a static waypoint binary to be tried instead of cmd/waypoint
 //	GOWAYPOINT_LAB_ZTUNNEL    a real ztunnel to be used instead of package ztun
 //	GOWAYPOINT_LAB_ARTIFACTS  a folder that gets all logs
 //
-// Building the control plane the first time takes 9 minutes on two cores and
-// needs the Go module proxy; starting it takes 10 seconds, all steps of
-// [TestWaypoint] a little over two minutes.
+// The first run builds istiod and istioctl, and without micromamba Kubernetes
+// too, which needs the Go module proxy and takes many minutes. Starting the
+// control plane takes 10 seconds, all steps of [TestWaypoint] a few minutes.
 package lab
