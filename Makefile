@@ -14,8 +14,8 @@ export CGO_ENABLED := 0
 TAG := grpcnotrace
 # Istio and Kubernetes are most of what the tests compile, and little of it ever runs: it is not optimised. The product and the benchmarks' peers link
 # none of these.
-UNOPTIMISED := istio.io/istio istio.io/client-go k8s.io/api k8s.io/client-go k8s.io/apiserver k8s.io/apiextensions-apiserver k8s.io/kubectl \
-	k8s.io/kubernetes sigs.k8s.io/gateway-api sigs.k8s.io/controller-runtime helm.sh github.com/prometheus/prometheus
+UNOPTIMISED := istio.io/istio istio.io/client-go k8s.io/api k8s.io/client-go k8s.io/apiextensions-apiserver k8s.io/kubectl \
+	sigs.k8s.io/gateway-api sigs.k8s.io/controller-runtime helm.sh github.com/prometheus/prometheus
 GCFLAGS := -gcflags=all=-dwarf=false $(foreach path,$(UNOPTIMISED),'-gcflags=$(path)/...=-dwarf=false -N -l')
 export GOFLAGS := $(strip $(shell go env GOFLAGS) -tags=$(TAG) -trimpath -vet=off $(GCFLAGS) '-ldflags=-s -w' '-toolexec=env GOGC=400')
 SHELL := /bin/bash
@@ -153,7 +153,8 @@ TAGS_e2e/bench/authz := --build-tags $(TAG),envoy
 
 lint: $(CACHE)/golangci-lint-$(GOLANGCI_VERSION)-$(GOTOOLCHAIN)/golangci-lint ## all modules; MODULES=. for one
 	test -z "$$($$(go env GOROOT)/bin/gofmt -l $$(git ls-files '*.go'))"
-	$(foreach module,$(MODULES),cd $(CURDIR)/$(module) && $< run --config $(CURDIR)/.golangci.yaml $(TAGS_$(module)) ./...$(newline))
+	@# Where nothing is cached, the linter reads all that is imported, and would spend much of its time on collecting garbage.
+	$(foreach module,$(MODULES),cd $(CURDIR)/$(module) && GOGC=400 GOMEMLIMIT=6GiB $< run --config $(CURDIR)/.golangci.yaml $(TAGS_$(module)) ./...$(newline))
 
 # Built rather than downloaded: the module proxy is the only source that a build machine is sure to reach. It checks no module that asks
 # for a newer Go than it was built with.
