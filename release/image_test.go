@@ -23,6 +23,15 @@ func blob(dir, digest string) string {
 	return filepath.Join(dir, strings.TrimPrefix(digest, "sha256:"))
 }
 
+// indexed is how many images the index lists. An image for one architecture has no index.
+func indexed(t *testing.T) int {
+	t.Helper()
+	if n := len(architectures(platforms(t))); n > 1 {
+		return n
+	}
+	return 0
+}
+
 // skopeo reads the archive as podman does, each platform alone and both as an index, and in the older form that `docker load` takes. What comes out starts as a container would.
 func TestImage(t *testing.T) {
 	skopeo := tool(t, "skopeo", "skopeo")
@@ -38,15 +47,19 @@ func TestImage(t *testing.T) {
 			Platform struct{ Architecture, OS string }
 		}
 	}
-	if err := json.Unmarshal(read(t, filepath.Join(both, "manifest.json")), &index); err != nil || len(index.Manifests) != len(architectures(platforms(t))) {
+	if err := json.Unmarshal(read(t, filepath.Join(both, "manifest.json")), &index); err != nil || len(index.Manifests) != indexed(t) {
 		t.Fatalf("index %+v, %v", index, err)
 	}
 	for _, arch := range architectures(platforms(t)) {
 		t.Run(arch, func(t *testing.T) {
 			var m content
+			tag := version
+			if indexed(t) > 0 {
+				tag += "-" + arch
+			}
 			for source, dir := range map[string]string{
 				"the index":        copied("oci-archive:"+archive, "--override-arch", arch),
-				"a docker archive": copied("docker-archive:" + archive + ":docker.io/gowaypoint/waypoint:" + version + "-" + arch),
+				"a docker archive": copied("docker-archive:" + archive + ":docker.io/gowaypoint/waypoint:" + tag),
 			} {
 				if err := json.Unmarshal(read(t, filepath.Join(dir, "manifest.json")), &m); err != nil || len(m.Layers) != 1 {
 					t.Fatalf("%s: manifest %+v, %v", source, m, err)

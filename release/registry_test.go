@@ -43,8 +43,12 @@ func TestRegistry(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	image := "application/vnd.oci.image.index.v1+json"
+	if indexed(t) == 0 {
+		image = "application/vnd.oci.image.layer.v1.tar+gzip"
+	}
 	for part, want := range map[string]string{
-		"gowaypoint_VERSION_image.tar": "application/vnd.oci.image.index.v1+json",
+		"gowaypoint_VERSION_image.tar": image,
 		"gowaypoint_VERSION_chart.tar": "application/vnd.cncf.helm.chart.content.v1.tar+gzip",
 	} {
 		archive, version := made(t, part)
