@@ -203,8 +203,9 @@ func TestRefusedAndNoted(t *testing.T) {
 		`{"upstream_cluster":"x"}`:                        "upstream_cluster",
 		`{"abort":{"http_status":99}}`:                    "HttpStatus",
 		`{"abort":{"percentage":{"numerator":1}}}`:        "ErrorType",
-		`{"delay":{}}`:                                    "FaultDelaySecifier",
-		`{"delay":{"fixed_delay":"-1s"}}`:                 "FixedDelay",
+
+		`{"delay":{}}`:                    "FaultDelaySecifier",
+		`{"delay":{"fixed_delay":"-1s"}}`: "FixedDelay",
 	} {
 		if _, err := c.NewRoute(Parse(t, &faultv3.HTTPFault{}, config)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s gives error %v", config, err)
