@@ -10,7 +10,6 @@ import (
 	"net"
 	"net/netip"
 	"runtime/debug"
-	"runtime/metrics"
 	"strings"
 	"syscall"
 	"testing"
@@ -134,9 +133,8 @@ extensionProviders:
 		fake.Eventually(t, s, func() error { return has(t, m.Server, `waypoint_problems{problem="`+s+`"} 1`) })
 	}
 	fake.Eventually(t, "no certificate", func() error { return has(t, pods["uncertified"], `waypoint_problems{problem="certificate"} 1`) })
-	heap := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}}
-	metrics.Read(heap)
-	was := debug.SetMemoryLimit(int64(heap[0].Value.Uint64() / 4)) //nolint:gosec // far below
+	// Four waypoints and an istiod need far more. A share of the present heap would not do: most of it may be garbage, which the limit gets collected.
+	was := debug.SetMemoryLimit(1 << 20)
 	after := scrapeAll(t, pods)
 	debug.SetMemoryLimit(was)
 
