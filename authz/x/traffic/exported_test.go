@@ -88,6 +88,10 @@ func TestExported(t *testing.T) {
 		{"logfmt in a table", "time,message\n1," + quoted(`method=GET path=/cart/1?x=1 authority="cart:80" cluster="outbound|80||cart.shop.svc.cluster.local"`) + "\n2," + quoted(other), 1},
 		{"Kibana's keywords", "istio.method.keyword,istio.path.keyword,istio.authority,istio.upstream_cluster\n" +
 			"GET,/cart/1?x=1,cart:80,outbound|80||cart.shop.svc.cluster.local\nPOST,/pay,cart:80,outbound|80||cart.shop.svc.cluster.local\n", 1},
+		{"… and nothing else", "method.keyword,path.keyword,authority.keyword,upstream_cluster.keyword\n" +
+			"GET,/cart/1?x=1,cart:80,outbound|80||cart.shop.svc.cluster.local\nPOST,/pay,cart:80,outbound|80||cart.shop.svc.cluster.local\n", 1},
+		{"logcli, with labels before JSON", `2026-12-20T09:00:00Z {app="waypoint", pod="a"} ` + text(t, object{"log": plain}) + "\n2026-12-20T09:00:01Z {} " +
+			`{ "method": "POST", "path": "/pay", "authority": "cart:80", "upstream_cluster": "outbound|80||cart.shop.svc.cluster.local" }`, 1},
 		{"Loki's, with metadata", text(t, object{"result": []object{{"values": [][]any{{"1", plain, object{"pod": "a"}}, {"2", other, object{"pod": "a"}}}}}}), 1},
 		{"Splunk's rows", text(t, object{"fields": []string{"_raw", "_time"}, "rows": [][]string{{plain, "2026"}, {other, "2026"}}}), 1},
 		{"Splunk's fields beside the line", text(t, object{"results": []object{{"_raw": plain, "method": "GET", "path": "/", "host": "node-1"}, {"_raw": other, "host": "node-1"}}}), 1},

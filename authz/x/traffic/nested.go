@@ -7,20 +7,29 @@ import (
 	"strings"
 )
 
-// jsonIn returns the JSON value that stands in a line: before it may be a time, and after it the comma of an array.
+// jsonIn returns the JSON value that stands in a line: before it may be a time and labels, and after it the comma of an array.
 func jsonIn(text string) (value any, ok bool) {
-	at := strings.IndexAny(text, "{[")
-	if at < 0 {
-		return nil, false
-	}
-	if text[at] == '[' && at == 0 && json.Unmarshal([]byte(text), &value) == nil {
+	if strings.HasPrefix(text, "[") && json.Unmarshal([]byte(text), &value) == nil {
 		return value, true
 	}
-	at, end := strings.IndexByte(text, '{'), strings.LastIndexByte(text, '}')
+	at, end := objectBegins(text), strings.LastIndexByte(text, '}')
 	if at < 0 || end < at {
 		return nil, false
 	}
 	return value, json.Unmarshal([]byte(text[at:end+1]), &value) == nil
+}
+
+// objectBegins finds the first brace that a name in quotes follows; -1 if there is none. Loki's logcli writes labels before a line, as {app="waypoint"} or {}.
+func objectBegins(text string) int {
+	for rest := text; ; {
+		var found bool
+		if _, rest, found = strings.Cut(rest, "{"); !found {
+			return -1
+		}
+		if strings.HasPrefix(strings.TrimLeft(rest, " \t\r\n"), `"`) {
+			return len(text) - len(rest) - 1
+		}
+	}
 }
 
 // value hands on the entries of a JSON value. An object is an entry, or has a line in it, or lists of either, as the answers of log services do: events of

@@ -154,7 +154,7 @@ func (t *table) isHeader(row []string) bool {
 		}
 		all := steps(name)
 		_, known := t.r.json.known[plainName(all[len(all)-1])]
-		return len(all) > 1 && known && !strings.Contains(name, " ") || strings.HasSuffix(plain, "srcaddr")
+		return known && !strings.Contains(name, " ") || strings.HasSuffix(plain, "srcaddr")
 	})
 }
 
