@@ -20,8 +20,7 @@ Every verb reads the same input (-f, repeatable; but for test and diff -f may be
 input, kubectl get -o yaml lists, and for check, explain and convert also Envoy's config_dump and
 istioctl proxy-config listener -o json.
 
-check and explain answer for the whole way to a Service, a ServiceEntry or a Gateway: waypoint, ztunnel, sidecar or gateway, whoever enforces a policy. The
-other verbs are about waypoints.`,
+A verdict is that of the whole way to a Service, a ServiceEntry or a Gateway: waypoint, ztunnel, sidecar or gateway, whoever enforces a policy.`,
 		Example: `  waypoint authz check -f policies/ --source cluster.local/ns/shop/sa/web --method POST --path /orders
   kubectl get authorizationpolicies,services,gateways,namespaces -A -o yaml | waypoint authz explain -f - --for Service/shop/cart --path /
   istioctl proxy-config listener deploy/waypoint -o json | waypoint authz convert -f -`,
