@@ -303,6 +303,8 @@ func because(out *result, v *authz.Verdict, rules int) string {
 		return "no DENY policy matches, and there is no ALLOW policy"
 	case rules == 0:
 		return "there is an ALLOW policy, and it has no rule that this connection can match"
+	case rules == 1 && out.Nearest.allowsNothing():
+		return "the only ALLOW policy has no rules, so it allows nothing"
 	case rules == 1:
 		return "the only rule of an ALLOW policy does not match"
 	}

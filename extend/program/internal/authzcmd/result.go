@@ -197,12 +197,20 @@ func (s *subject) ref(name string, source authz.Source, action string) *policyRe
 	return p
 }
 
+// ruleCount is the attribute by which a policy without rules does not match.
+const ruleCount = "the number of rules"
+
+// allowsNothing tells a policy without rules; nil is none.
+func (p *policyResult) allowsNothing() bool {
+	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == ruleCount
+}
+
 // reasons puts reasons into words, with the fields of the rule that they come from.
 func (s *subject) reasons(source authz.Source, list []authz.Reason) []reason {
 	var out []reason
 	for _, r := range list {
 		if r.Attribute == "any" && r.AnyOf == nil { // istiod makes of a policy without rules one that matches nothing
-			return []reason{{Attribute: "the number of rules", Wanted: "at least 1", Got: "0"}}
+			return []reason{{Attribute: ruleCount, Wanted: "at least 1", Got: "0"}}
 		}
 		if r.AnyOf != nil {
 			var any [][]reason
