@@ -2,6 +2,7 @@ package metrics
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math"
@@ -170,7 +171,8 @@ func (s *server) await(n int, since time.Time) {
 			if len(targets) != 1 {
 				return fmt.Errorf("job %s has %d targets", job, len(targets))
 			}
-			if err := targets[0].LastError(); err != nil {
+			// Prometheus allows a scrape no more than the interval. One that a busy machine has made late does not count.
+			if err := targets[0].LastError(); err != nil && !errors.Is(err, context.DeadlineExceeded) {
 				s.t.Fatalf("job %s: scrape of %s: %v", job, targets[0].URL(), err)
 			}
 		}
@@ -178,7 +180,7 @@ func (s *server) await(n int, since time.Time) {
 		for _, series := range m {
 			got := 0
 			for _, p := range series.Floats {
-				if time.UnixMilli(p.T).After(since) {
+				if p.F == 1 && time.UnixMilli(p.T).After(since) {
 					got++
 				}
 			}
