@@ -133,6 +133,12 @@ extensionProviders:
 		fake.Eventually(t, s, func() error { return has(t, m.Server, `waypoint_problems{problem="`+s+`"} 1`) })
 	}
 	fake.Eventually(t, "no certificate", func() error { return has(t, pods["uncertified"], `waypoint_problems{problem="certificate"} 1`) })
+	fake.Eventually(t, "the access log has met the full disk", func() error { // it is written once a second
+		if has(t, m.Server, "waypoint_access_log_errors_total 0") == nil {
+			return errors.New("not yet")
+		}
+		return nil
+	})
 	// Four waypoints and an istiod need far more. A share of the present heap would not do: most of it may be garbage, which the limit gets collected.
 	was := debug.SetMemoryLimit(1 << 20)
 	after := scrapeAll(t, pods)

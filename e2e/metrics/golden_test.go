@@ -3,6 +3,7 @@ package metrics
 import (
 	"fmt"
 	"maps"
+	"math"
 	"os"
 	"slices"
 	"strings"
@@ -17,7 +18,14 @@ import (
 func traffic(t *testing.T) *fake.Mesh {
 	t.Helper()
 	m := fake.RunFixture(t, "testdata/traffic.txt")
+	before := requestsIn(t, m)
 	askAsStranger(t, m, m.Client("curl"), "echo-v2", "10.96.0.12:80")
+	fake.Eventually(t, "the last request is counted", func() error {
+		if n := requestsIn(t, m); n <= before {
+			return fmt.Errorf("%d are", n)
+		}
+		return nil
+	})
 	fake.Eventually(t, "the TCP sessions are counted as closed", func() error {
 		closed := 0.0
 		for _, s := range parse(t, registry(t, m))["istio_tcp_connections_closed_total"].GetMetric() {
@@ -29,6 +37,20 @@ func traffic(t *testing.T) *fake.Mesh {
 		return nil
 	})
 	return m
+}
+
+// requestsIn is how many requests are in all metrics of requests. A request gets there after its answer, and into one after the other.
+func requestsIn(t *testing.T, m *fake.Mesh) uint64 {
+	t.Helper()
+	families, least := parse(t, registry(t, m)), uint64(math.MaxUint64)
+	for _, name := range []string{"istio_requests_total", "istio_request_duration_milliseconds", "istio_request_bytes", "istio_response_bytes"} {
+		n := uint64(0)
+		for _, s := range families[name].GetMetric() {
+			n += uint64(s.GetCounter().GetValue()) + s.GetHistogram().GetSampleCount()
+		}
+		least = min(least, n)
+	}
+	return least
 }
 
 // registry is what the proxy's port would give.
