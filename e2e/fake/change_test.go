@@ -1,6 +1,7 @@
 package fake
 
 import (
+	"bufio"
 	"context"
 	"fmt"
 	"io"
@@ -40,39 +41,10 @@ status:
 `, map[bool]string{true: "True", false: "False"}[ready])
 }
 
-// kept is a client with one connection; it counts the tunnels that it had to open, and remembers how they ended.
+// kept is a client with one connection; it counts the tunnels that it had to open.
 type kept struct {
 	*http.Client
 	tunnels atomic.Int64
-	mu      sync.Mutex
-	ends    []string
-}
-
-// watched remembers how a tunnel ended: an end that comes from the waypoint is read before the client closes.
-type watched struct {
-	net.Conn
-	k *kept
-}
-
-func (w watched) Read(b []byte) (int, error) {
-	n, err := w.Conn.Read(b)
-	if err != nil {
-		w.k.note("read: " + err.Error())
-	}
-	return n, err
-}
-
-const closedByClient = "closed by the client"
-
-func (w watched) Close() error {
-	w.k.note(closedByClient)
-	return w.Conn.Close()
-}
-
-func (k *kept) note(s string) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.ends = append(k.ends, s)
 }
 
 func (m *Mesh) kept(pod, addr string, h2 bool) *kept {
@@ -81,22 +53,53 @@ func (m *Mesh) kept(pod, addr string, h2 bool) *kept {
 	dial := tr.DialContext
 	tr.DialContext = func(ctx context.Context, n, a string) (net.Conn, error) {
 		k.tunnels.Add(1)
-		c, err := dial(ctx, n, a)
-		if err != nil {
-			return nil, err
-		}
-		return watched{c, k}, nil
+		return dial(ctx, n, a)
+	}
+	if !h2 {
+		k.Transport = &oneByOne{dial: tr.DialContext}
 	}
 	return k
+}
+
+// oneByOne speaks HTTP/1.1 in a tunnel until the waypoint ends that. Go's own transport gives a connection up when one of its goroutines is not scheduled for
+// 50 ms at the end of a request.
+type oneByOne struct {
+	dial func(ctx context.Context, network, addr string) (net.Conn, error)
+	conn net.Conn // nil: the next request opens one
+	r    *bufio.Reader
+}
+
+// RoundTrip reads the body of the answer, too.
+func (o *oneByOne) RoundTrip(q *http.Request) (a *http.Response, err error) {
+	if o.conn == nil {
+		if o.conn, err = o.dial(q.Context(), "tcp", q.Host); err != nil {
+			return nil, err
+		}
+		o.r = bufio.NewReader(o.conn)
+	}
+	conn := o.conn
+	defer context.AfterFunc(q.Context(), func() { _ = conn.Close() })()
+	if err = q.Write(conn); err == nil {
+		a, err = http.ReadResponse(o.r, q)
+	}
+	if err == nil {
+		_, err = io.Copy(io.Discard, a.Body)
+		a.Body = http.NoBody
+	}
+	if err != nil || a.Close {
+		_ = conn.Close() // it has ended
+		o.conn = nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return a, nil
 }
 
 func (k *kept) get(path string) (int, error) {
 	resp, err := k.Get("http://echo" + path)
 	if err != nil {
 		return 0, err
-	}
-	if resp.Close {
-		k.note("Connection: close")
 	}
 	_, err = io.Copy(io.Discard, resp.Body)
 	_ = resp.Body.Close()
@@ -168,10 +171,8 @@ func TestHundredChanges(t *testing.T) {
 	stop()
 	wg.Wait()
 	for i, c := range append(clients, load...) {
-		// net/http itself gives a connection up when it is not scheduled for 50 ms at the end of a request, which happens on
-		// busy machines: what must not be is an end that comes from the waypoint.
-		if n := c.tunnels.Load(); n > 3 || n > 1 && c.ends[0] != closedByClient {
-			t.Errorf("client %d opened %d tunnels: the point is one that was kept; they ended so: %q", i, n, c.ends)
+		if n := c.tunnels.Load(); n != 1 {
+			t.Errorf("client %d opened %d tunnels: the point is one that was kept", i, n)
 		}
 	}
 	if n := requests.Load(); n < 500 {
