@@ -100,10 +100,10 @@ func killed(t *testing.T, m *fake.Mesh, p *process, ask func(int)) {
 	p.start(t, takes)
 	ask(50)
 	fake.Eventually(t, p.speaks+": all spans arrive", func() error { return want(fatesOf(t, m).since(before), fates{sent: 300}) })
+	p.kill() // all that it has told is read then
 	if err := want(p.taken(), 300); err != nil {
 		t.Errorf("%s: %v", p.speaks, err)
 	}
-	p.kill()
 }
 
 // busy: what a collector does not take now waits for the next one at its address. What it refuses for good is counted as failed.
@@ -126,10 +126,10 @@ func busy(t *testing.T, m *fake.Mesh, p *process, ask func(int)) {
 		p.kill()
 		p.start(t, takes)
 		fake.Eventually(t, p.speaks+": after a collector that "+does, func() error { return want(fatesOf(t, m).since(before), fates{sent: 30}) })
+		p.kill()
 		if err := want(p.taken()-taken, 30); err != nil {
 			t.Errorf("%s: %v", p.speaks, err)
 		}
-		p.kill()
 	}
 }
 
@@ -139,10 +139,10 @@ func slow(t *testing.T, m *fake.Mesh, p *process, ask func(int)) {
 	p.start(t, isSlow)
 	ask(900)
 	fake.Eventually(t, p.speaks+": a collector that "+isSlow, func() error { return want(fatesOf(t, m).since(before), fates{sent: 900}) })
+	p.kill()
 	if err := want(p.taken()-taken, 900); err != nil {
 		t.Error(err)
 	}
-	p.kill()
 }
 
 // silent: no request waits for a collector that never answers, and no more spans are kept than the queue holds, 1024, with the batch that is on its way.
@@ -151,9 +151,7 @@ func silent(t *testing.T, m *fake.Mesh, p *process, ask func(int)) {
 	p.start(t, isSilent)
 	const n = 2000
 	ask(n)
-	if f := fatesOf(t, m).since(before); f.sent != 0 || f.failed != 0 || f.dropped != n-1024 {
-		t.Errorf("%s: %+v of %d", p.speaks, f, n)
-	}
+	fake.Eventually(t, p.speaks+": a collector that "+isSilent, func() error { return want(fatesOf(t, m).since(before), fates{dropped: n - 1024}) })
 }
 
 func want[T comparable](got, want T) error {
