@@ -49,8 +49,11 @@ func TestNoDescriptorsLeft(t *testing.T) {
 			t.Fatalf("the admin port: %v", err)
 		}
 	}
-	if log := proxy.Log(); !strings.Contains(log, "no file descriptors are left") || !strings.Contains(log, "limit=160") {
-		t.Errorf("the log does not name the limit:\n%s", log)
+	for log := ""; !strings.Contains(log, "no file descriptors are left") || !strings.Contains(log, "limit=160"); log = proxy.Log() {
+		if ctx.Err() != nil {
+			t.Fatalf("the log does not name the limit:\n%s", log)
+		}
+		time.Sleep(20 * time.Millisecond)
 	}
 
 	leave()

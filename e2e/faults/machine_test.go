@@ -14,12 +14,13 @@ var machine stopwatch
 type stopwatch struct {
 	mu     sync.Mutex
 	delays []delay
+	asleep time.Time     // since when the watch pauses; zero: it does not
 	slow   time.Duration // how much longer than usual a waypoint took to start, at worst
 }
 
 type delay struct {
-	at   time.Time
-	took time.Duration
+	at   time.Time     // when it was over
+	took time.Duration // for a whole request
 }
 
 // steps are how many such things a request consists of: the client, the waypoint and the pod, on the way there and back.
@@ -33,7 +34,7 @@ func (m *stopwatch) watch(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		for b := make([]byte, 1); ; time.Sleep(20 * time.Millisecond) {
+		for b := make([]byte, 1); ; m.pause() {
 			began := time.Now()
 			if _, err := c.Write(b); err != nil {
 				return // the test has ended
@@ -42,22 +43,40 @@ func (m *stopwatch) watch(t *testing.T) {
 				return // likewise
 			}
 			m.mu.Lock()
-			m.delays = append(m.delays, delay{began, time.Since(began)})
+			m.delays = append(m.delays, delay{time.Now(), steps * time.Since(began)})
 			m.mu.Unlock()
 		}
 	}()
 	t.Cleanup(func() { _ = c.Close(); <-done })
 }
 
+// between is how long the watch pauses.
+const between = 20 * time.Millisecond
+
+// pause notes by how much it oversleeps: the watch spends nearly all its time here, so this is where it is when the process is held up.
+func (m *stopwatch) pause() {
+	m.mu.Lock()
+	m.asleep = time.Now()
+	m.mu.Unlock()
+	time.Sleep(between)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.delays = append(m.delays, delay{time.Now(), time.Since(m.asleep) - between})
+	m.asleep = time.Time{}
+}
+
 // busy is how much longer than usual a request may have taken at some moment since began.
 func (m *stopwatch) busy(began time.Time) time.Duration {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	longest := time.Duration(0)
+	longest := m.slow
+	if !m.asleep.IsZero() { // who asks may have woken first
+		longest = max(longest, time.Since(m.asleep)-between)
+	}
 	for i := len(m.delays) - 1; i >= 0 && m.delays[i].at.After(began.Add(-time.Second)); i-- {
 		longest = max(longest, m.delays[i].took)
 	}
-	return max(steps*longest, m.slow)
+	return longest
 }
 
 // usualStart is more than a waypoint takes to start on a machine that has nothing else to do.
