@@ -25,8 +25,8 @@ import (
 type flood struct {
 	name string
 	// first is sent once, step again and again; i counts the steps from 0.
-	first func(f *http2.Framer) error
-	step  func(f *http2.Framer, i uint32) error
+	first func(f *attacker) error
+	step  func(f *attacker, i uint32) error
 	// streams is how many streams the proxy may have seen when it gives up, by its GOAWAY, and requests how many of them may have
 	// reached the pod. Streams beyond the hundred that are allowed at a time are refused at once: an honest client may open them,
 	// so they count as control frames (1,000) and not as resets (500).
@@ -34,46 +34,56 @@ type flood struct {
 	requests int64
 }
 
+// attacker is a flood's connection. Its requests have its number as their query: they may reach the pod when the next flood has begun.
+type attacker struct {
+	*http2.Framer
+	number string
+}
+
+func (f *attacker) request(id uint32, path string) error {
+	return request(f.Framer, id, path+"?"+f.number)
+}
+
 // steps is how many steps no flood may survive. The limits are at 1,000 control frames and 500 resets; the rest, of at least nine
 // bytes each, is what socket buffers hold until the attacker notices.
 const steps = 5_000_000
 
 var floods = []flood{
-	{name: "rapid reset (CVE-2023-44487)", streams: 3000, requests: 700, step: func(f *http2.Framer, i uint32) error {
-		return errors.Join(request(f, 2*i+1, "/wait"), f.WriteRSTStream(2*i+1, http2.ErrCodeCancel))
+	{name: "rapid reset (CVE-2023-44487)", streams: 3000, requests: 700, step: func(f *attacker, i uint32) error {
+		return errors.Join(f.request(2*i+1, "/wait"), f.WriteRSTStream(2*i+1, http2.ErrCodeCancel))
 	}},
-	{name: "making the proxy reset (CVE-2025-8671)", streams: 3000, requests: 700, step: func(f *http2.Framer, i uint32) error {
-		return errors.Join(request(f, 2*i+1, "/wait"), f.WriteWindowUpdate(2*i+1, 0))
+	{name: "making the proxy reset (CVE-2025-8671)", streams: 3000, requests: 700, step: func(f *attacker, i uint32) error {
+		return errors.Join(f.request(2*i+1, "/wait"), f.WriteWindowUpdate(2*i+1, 0))
 	}},
-	{name: "CONTINUATION (CVE-2024-27316)", streams: 1, requests: 1, first: func(f *http2.Framer) error {
+	{name: "CONTINUATION (CVE-2024-27316)", streams: 1, requests: 1, first: func(f *attacker) error {
 		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: fields(":method", "GET")})
-	}, step: func(f *http2.Framer, _ uint32) error { return f.WriteContinuation(1, false, fields("x", "y")) }},
-	{name: "empty CONTINUATION", streams: 1, requests: 1, first: func(f *http2.Framer) error {
+	}, step: func(f *attacker, _ uint32) error { return f.WriteContinuation(1, false, fields("x", "y")) }},
+	{name: "empty CONTINUATION", streams: 1, requests: 1, first: func(f *attacker) error {
 		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: fields(":method", "GET")})
-	}, step: func(f *http2.Framer, _ uint32) error { return f.WriteContinuation(1, false, nil) }},
-	{name: "RST_STREAM of a stream that has ended", streams: 1, requests: 1, first: func(f *http2.Framer) error { return request(f, 1, "/wait") },
-		step: func(f *http2.Framer, _ uint32) error { return f.WriteRSTStream(1, http2.ErrCodeCancel) }},
-	{name: "HEADERS on a stream that was reset", streams: 1, requests: 1, first: func(f *http2.Framer) error {
-		return errors.Join(request(f, 1, "/wait"), f.WriteWindowUpdate(1, 0))
-	}, step: func(f *http2.Framer, _ uint32) error {
+	}, step: func(f *attacker, _ uint32) error { return f.WriteContinuation(1, false, nil) }},
+	{name: "RST_STREAM of a stream that has ended", streams: 1, requests: 1, first: func(f *attacker) error { return f.request(1, "/wait") },
+		step: func(f *attacker, _ uint32) error { return f.WriteRSTStream(1, http2.ErrCodeCancel) }},
+	{name: "HEADERS on a stream that was reset", streams: 1, requests: 1, first: func(f *attacker) error {
+		return errors.Join(f.request(1, "/wait"), f.WriteWindowUpdate(1, 0))
+	}, step: func(f *attacker, _ uint32) error {
 		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, EndHeaders: true})
 	}},
-	{name: "PING acknowledgements", step: func(f *http2.Framer, _ uint32) error { return f.WritePing(true, [8]byte{}) }},
-	{name: "SETTINGS acknowledgements", step: func(f *http2.Framer, _ uint32) error { return f.WriteSettingsAck() }},
-	{name: "PING (CVE-2019-9512)", step: func(f *http2.Framer, _ uint32) error { return f.WritePing(false, [8]byte{}) }},
-	{name: "SETTINGS (CVE-2019-9515)", step: func(f *http2.Framer, i uint32) error {
+	{name: "PING acknowledgements", step: func(f *attacker, _ uint32) error { return f.WritePing(true, [8]byte{}) }},
+	{name: "SETTINGS acknowledgements", step: func(f *attacker, _ uint32) error { return f.WriteSettingsAck() }},
+	{name: "PING (CVE-2019-9512)", step: func(f *attacker, _ uint32) error { return f.WritePing(false, [8]byte{}) }},
+	{name: "SETTINGS (CVE-2019-9515)", step: func(f *attacker, i uint32) error {
 		return f.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: i % 100})
 	}},
-	{name: "PRIORITY (CVE-2019-9513)", step: func(f *http2.Framer, i uint32) error {
+	{name: "PRIORITY (CVE-2019-9513)", step: func(f *attacker, i uint32) error {
 		return f.WritePriority(2*i+1, http2.PriorityParam{StreamDep: 0, Weight: uint8(i)})
 	}},
-	{name: "WINDOW_UPDATE", step: func(f *http2.Framer, _ uint32) error { return f.WriteWindowUpdate(0, 1) }},
-	{name: "empty DATA (CVE-2019-9518)", streams: 1, requests: 1, first: func(f *http2.Framer) error { return request(f, 1, "/wait") },
-		step: func(f *http2.Framer, _ uint32) error { return f.WriteData(1, false, nil) }},
-	{name: "an answer taken byte by byte (CVE-2019-9511)", streams: 1, requests: 1, first: func(f *http2.Framer) error {
-		return errors.Join(f.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0}), request(f, 1, "/endless"))
-	}, step: func(f *http2.Framer, _ uint32) error { return f.WriteWindowUpdate(1, 1) }},
-	{name: "frames of unknown type", step: func(f *http2.Framer, _ uint32) error { return f.WriteRawFrame(99, 0, 0, nil) }},
+	{name: "WINDOW_UPDATE", step: func(f *attacker, _ uint32) error { return f.WriteWindowUpdate(0, 1) }},
+	{name: "empty DATA (CVE-2019-9518)", streams: 1, requests: 1, first: func(f *attacker) error { return f.request(1, "/wait") },
+		step: func(f *attacker, _ uint32) error { return f.WriteData(1, false, nil) }},
+	{name: "an answer taken byte by byte (CVE-2019-9511)", streams: 1, requests: 1, first: func(f *attacker) error {
+		return errors.Join(f.WriteSettings(http2.Setting{ID: http2.SettingInitialWindowSize, Val: 0}), f.request(1, "/endless"))
+	}, step: func(f *attacker, _ uint32) error { return f.WriteWindowUpdate(1, 1) }},
+	{name: "frames of unknown type", step: func(f *attacker, _ uint32) error { return f.WriteRawFrame(99, 0, 0, nil) }},
 }
 
 // fields are a header block that uses no state.
@@ -104,8 +114,15 @@ func attackers(n *node) map[string]func() (net.Conn, error) {
 // Who floods gets GOAWAY(ENHANCE_YOUR_CALM) after a bounded number of frames and streams; the pod sees little of it, and a client
 // on another connection nothing at all.
 func TestFloods(t *testing.T) {
-	var reached atomic.Int64
-	n := start(t, ours(t), "127.11.25", app(&reached))
+	var number atomic.Int64 // of the flood under way
+	reached := make([]atomic.Int64, 2*len(floods)+1)
+	n := start(t, ours(t), "127.11.25", appTelling(func(r *http.Request) {
+		of, err := strconv.ParseInt(r.URL.RawQuery, 10, 64)
+		if err != nil {
+			of = number.Load()
+		}
+		reached[of].Add(1)
+	}))
 	other := bystander(t, n)
 	before, err := subject.CPU(n.proxy.PID())
 	must(t, err)
@@ -117,8 +134,8 @@ func TestFloods(t *testing.T) {
 			t.Run(where+"/"+a.name, func(t *testing.T) {
 				c, err := dial()
 				must(t, err)
-				before := reached.Load()
-				sent, answers, away := attack(t, c, a)
+				this := number.Add(1)
+				sent, answers, away := attack(t, c, a, this)
 				if answers > 4000 {
 					t.Errorf("the proxy has sent %d frames", answers)
 				}
@@ -133,7 +150,7 @@ func TestFloods(t *testing.T) {
 				if sent >= steps {
 					t.Errorf("the connection survives %d steps", sent)
 				}
-				if got := reached.Load() - before; got > a.requests {
+				if got := reached[this].Load(); got > a.requests {
 					t.Errorf("%d requests have reached the pod", got)
 				}
 			})
@@ -151,13 +168,13 @@ func TestFloods(t *testing.T) {
 }
 
 // attack sends until the connection ends, and returns how many steps went out, how many frames came back, and the GOAWAY.
-func attack(t *testing.T, c net.Conn, a flood) (sent, answers int, away *http2.GoAwayFrame) {
+func attack(t *testing.T, c net.Conn, a flood, number int64) (sent, answers int, away *http2.GoAwayFrame) {
 	t.Helper()
 	defer func() { _ = c.Close() }() // it is over
 	_ = c.SetDeadline(time.Now().Add(time.Minute))
 	told := make(chan *http2.GoAwayFrame, 1)
 	w := bufio.NewWriterSize(c, 4<<10)
-	f := http2.NewFramer(w, nil)
+	f := &attacker{http2.NewFramer(w, nil), strconv.FormatInt(number, 10)}
 	f.AllowIllegalWrites = true
 	go func() {
 		r := http2.NewFramer(nil, c)
@@ -197,6 +214,11 @@ func attack(t *testing.T, c net.Conn, a flood) (sent, answers int, away *http2.G
 
 // app answers at once, but not to /wait, and to /endless without end. It counts what it gets.
 func app(reached *atomic.Int64) func(net.Conn) {
+	return appTelling(func(*http.Request) { reached.Add(1) })
+}
+
+// appTelling is app with a function that hears of each request.
+func appTelling(reached func(*http.Request)) func(net.Conn) {
 	return func(c net.Conn) {
 		l := &oneConn{c: make(chan net.Conn, 1)}
 		l.c <- c
@@ -205,7 +227,7 @@ func app(reached *atomic.Int64) func(net.Conn) {
 				fmt.Fprint(w, "hello\n")
 				return
 			}
-			reached.Add(1)
+			reached(r)
 			for r.URL.Path == "/endless" {
 				if _, err := w.Write(pattern); err != nil {
 					return
