@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/beside"
 )
@@ -61,8 +62,33 @@ func TestSameTracesAsEnvoy(t *testing.T) {
 	lab, all := start(t, configs)
 	answers := map[*beside.Side]map[string]http.Header{lab.Envoy: {}, lab.Ours: {}}
 	lab.Both(func(s *beside.Side) { send(t, s, configs, requests, answers[s]) })
-	rest(all)
-	known := beside.ReadDifferences(t, "testdata/differences.txt")
+	var known *beside.Differences
+	var found [][4]string
+	for end := time.Now().Add(10 * time.Second); ; { // a proxy that is held up sends its last spans after a pause
+		rest(all)
+		known = beside.ReadDifferences(t, "testdata/differences.txt")
+		found = differences(lab, all, answers, configs, requests, known)
+		if !slices.ContainsFunc(found, func(d [4]string) bool { return d[1] == "spans" }) || time.Now().After(end) {
+			break
+		}
+	}
+	for _, d := range found {
+		if *list {
+			fmt.Println(strings.Join(d[:], " | "))
+		} else {
+			t.Errorf("%s: %s: Envoy has %s, we %s", d[0], d[1], d[2], d[3])
+		}
+	}
+	known.AllSeen(t)
+	if n := all[lab.Envoy].count(); n < len(configs)*len(requests)/2 {
+		t.Errorf("Envoy made only %d spans for %d requests: the comparison says little", n, len(configs)*len(requests))
+	}
+}
+
+// differences are those that are not known: the request, what differs, Envoy's value and ours.
+func differences(lab *beside.Lab, all map[*beside.Side]*seen, answers map[*beside.Side]map[string]http.Header, configs []config, requests []request,
+	known *beside.Differences,
+) (found [][4]string) {
 	for _, c := range configs {
 		for _, r := range requests {
 			if byChance(c, r) {
@@ -80,21 +106,13 @@ func TestSameTracesAsEnvoy(t *testing.T) {
 					continue
 				}
 				a, b := cmp.Or(theirs[what], "-"), cmp.Or(ours[what], "-")
-				if a == b || known.Has(name, what, a, b) {
-					continue
-				}
-				if *list {
-					fmt.Printf("%s | %s | %s | %s\n", name, what, a, b)
-				} else {
-					t.Errorf("%s: %s: Envoy has %s, we %s", name, what, a, b)
+				if a != b && !known.Has(name, what, a, b) {
+					found = append(found, [4]string{name, what, a, b})
 				}
 			}
 		}
 	}
-	known.AllSeen(t)
-	if n := all[lab.Envoy].count(); n < len(configs)*len(requests)/2 {
-		t.Errorf("Envoy made only %d spans for %d requests: the comparison says little", n, len(configs)*len(requests))
-	}
+	return found
 }
 
 // someAtRandom tells whether the config has a few requests in a thousand sampled.
@@ -148,6 +166,8 @@ func send(t *testing.T, s *beside.Side, configs []config, requests []request, an
 
 // view is all that a request has led to, a value by name: the headers that the backend got, those that the client got, the spans.
 func view(s *beside.Side, all *seen, name string, r *request, answer http.Header) map[string]string {
+	all.mu.Lock()
+	defer all.mu.Unlock()
 	out := map[string]string{"to the backend, times": fmt.Sprint(all.times[name])}
 	for h, v := range all.requests[name] {
 		out["to the backend "+strings.ToLower(h)] = strings.Join(v, ", ")
