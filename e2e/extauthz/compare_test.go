@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -168,6 +169,9 @@ func outcome(client *http.Client, host, request, id string) (map[string]string, 
 func TestSameAsEnvoy(t *testing.T) {
 	var f file
 	beside.Read(t, "testdata/cases.yaml", &f)
+	for _, c := range f.Cases {
+		lengthen(c.Filter)
+	}
 	services := map[string]*service{}
 	lab := beside.Start(t, beside.Options{
 		Serve: pod,
@@ -184,27 +188,52 @@ func TestSameAsEnvoy(t *testing.T) {
 			configure(r, l.Addr().String(), l2.Addr().String(), f.Cases)
 		},
 	})
-	got := map[*beside.Side][]beside.Outcome{}
-	lab.Each(func(s *beside.Side) {
-		clients := []*http.Client{s.Client().HTTP(beside.Authority, false), s.Client().HTTP(beside.Authority, true)}
-		for i, c := range f.Cases {
-			for k, request := range c.Requests {
-				for v, client := range clients {
-					id := fmt.Sprintf("id-%d-%d-%d", i, k, v)
-					o, err := outcome(client, hostOf(i), request, id)
-					if err != nil {
-						t.Fatalf("%s: %s: %s: %v", s.Name, c.Name, request, err)
-					}
-					o["asked"] = services[s.Name].questions()[id]
-					if s == lab.Ours {
-						o["asked"] = anonymous(o["asked"])
-					}
-					got[s] = append(got[s], beside.Outcome{Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o})
-				}
-			}
+	var outcomes [2][2][]beside.Outcome // by side and version of HTTP
+	var all sync.WaitGroup              // all at once, so that they wait together for a service that hangs
+	sides := []*beside.Side{lab.Envoy, lab.Ours}
+	for i, s := range sides {
+		for v := range 2 {
+			client := s.Client().HTTP(beside.Authority, v == 1)
+			all.Go(func() { outcomes[i][v] = askAll(t, client, v, f.Cases, services[s.Name], s == lab.Ours) })
 		}
-	})
+	}
+	all.Wait()
+	got := map[*beside.Side][]beside.Outcome{}
+	for i, s := range sides {
+		got[s] = slices.Concat(outcomes[i][:]...)
+	}
 	lab.Compare(t, got, []string{".ext_authz."}, "testdata/differences.txt")
+}
+
+// askAll makes the requests of all cases in one version of HTTP.
+func askAll(t *testing.T, client *http.Client, v int, cases []filterCase, asked *service, ours bool) (got []beside.Outcome) {
+	for i, c := range cases {
+		for k, request := range c.Requests {
+			id := fmt.Sprintf("id-%d-%d-%d", i, k, v)
+			o, err := outcome(client, hostOf(i), request, id)
+			if err != nil {
+				t.Errorf("%s: %s: %v; through ours: %t", c.Name, request, err, ours)
+				o = map[string]string{}
+			}
+			if o["asked"] = asked.questions()[id]; ours {
+				o["asked"] = anonymous(o["asked"])
+			}
+			got = append(got, beside.Outcome{Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o})
+		}
+	}
+	return got
+}
+
+// lengthen replaces the short timeouts of a filter's configuration. They are for tests in one process: here a service has to hear of a request within them, and
+// to answer some, on a busy machine.
+func lengthen(o object) {
+	for name, v := range o {
+		if inner, ok := v.(object); ok {
+			lengthen(inner)
+		} else if name == "timeout" && v == "0.3s" {
+			o[name] = "2s"
+		}
+	}
 }
 
 // anonymous takes the principals out of a question of ours. Envoy knows none inside a tunnel.

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"sync"
 	"testing"
 
 	"google.golang.org/grpc"
@@ -102,7 +103,9 @@ func TestSameAsEnvoy(t *testing.T) {
 		},
 	})
 	got := map[*beside.Side][]beside.Outcome{}
-	lab.Each(func(s *beside.Side) {
+	var mu sync.Mutex
+	lab.Both(func(s *beside.Side) {
+		var outcomes []beside.Outcome
 		p := processors[s.Name]
 		clients := []*http.Client{s.Client().HTTP(beside.Authority, false), s.Client().HTTP(beside.Authority, true)}
 		for i, c := range cases {
@@ -114,10 +117,13 @@ func TestSameAsEnvoy(t *testing.T) {
 						p.awaitStream()
 					}
 					o["shown"] = s.Neutral(p.transcript())
-					got[s] = append(got[s], beside.Outcome{Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o})
+					outcomes = append(outcomes, beside.Outcome{Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o})
 				}
 			}
 		}
+		mu.Lock()
+		defer mu.Unlock()
+		got[s] = outcomes
 	})
 	lab.Compare(t, got, []string{".ext_proc."}, "testdata/differences.txt")
 }

@@ -153,13 +153,14 @@
   says: {request_headers: *change}
   requests: ["GET /", "POST / hello"]
 
+# A stream that ends by a timeout takes along what the processor has not read yet: timeouts leave a busy machine time for that.
 - name: it takes too long
-  filter: {message_timeout: 0.1s}
+  filter: {message_timeout: 1s}
   says: {request_headers: hang}
   requests: ["GET /"]
 
 - name: and is left behind
-  filter: {message_timeout: 0.1s, failure_mode_allow: true}
+  filter: {message_timeout: 1s, failure_mode_allow: true}
   says: {request_headers: hang}
   requests: ["POST / hello"]
 
@@ -172,7 +173,7 @@
   requests: ["GET /"]
 
 - name: it only listens
-  filter: {observability_mode: true, deferred_close_timeout: 0.2s, processing_mode: {request_body_mode: STREAMED}}
+  filter: {observability_mode: true, deferred_close_timeout: 1s, processing_mode: {request_body_mode: STREAMED}}
   says: {request_headers: nothing, request_body: nothing, response_headers: nothing}
   requests: ["POST / hello"]
 
