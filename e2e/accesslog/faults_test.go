@@ -62,7 +62,7 @@ func faultService(s *beside.Side, r *mesh.Resources) {
 			}
 			endpoints = []any{object{"lb_endpoints": []any{object{"endpoint": object{"address": object{"socket_address": object{"address": host, "port_value": n}}}}}}}
 		}
-		c := object{"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "STATIC", "connect_timeout": "1s",
+		c := object{"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "STATIC", "connect_timeout": "10s",
 			"load_assignment": object{"cluster_name": name, "endpoints": endpoints}}
 		maps.Copy(c, extra)
 		r.Clusters = append(r.Clusters, c)
@@ -251,13 +251,31 @@ func fileLogger(path string, format object) object {
 		"@type": "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog", "path": path, "log_format": format}}
 }
 
-// arrived has, by side and query, channels that are closed when the pod hangs in a request.
+// arrived has channels by side: by query, that are closed when the pod hangs in a request, and by path, when the client has the beginning of its answer.
 var arrived sync.Map
 
 func arrival(s *beside.Side, query string) chan struct{} {
 	c, _ := arrived.LoadOrStore(s.Name+"?"+query, make(chan struct{}))
 	return c.(chan struct{})
 }
+
+// arrive is for a client that has the beginning of its answer. Several may ask for the same path.
+func arrive(s *beside.Side, path string) {
+	if _, again := arrived.LoadOrStore(s.Name+" has "+path, nil); !again {
+		close(arrival(s, path))
+	}
+}
+
+// awaitClient returns when the client that has asked for a path has the beginning of its answer: the proxy has passed that on.
+func awaitClient(s *beside.Side, path string) {
+	select {
+	case <-arrival(s, path):
+	case <-time.After(patience): // the logs differ then
+	}
+}
+
+// patience is how long a client waits for an answer.
+const patience = 15 * time.Second
 
 // pod is the application: the last part of a path is what it does.
 func pod(s *beside.Side, c *beside.Conn) {
@@ -294,7 +312,7 @@ func pod(s *beside.Side, c *beside.Conn) {
 			return false
 		case "cut-reset":
 			say("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
-			time.Sleep(50 * time.Millisecond) // so that it has been passed on
+			awaitClient(s, r.URL.Path)
 			c.Reset()
 			return false
 		case "garbage":
@@ -302,7 +320,7 @@ func pod(s *beside.Side, c *beside.Conn) {
 		case "hang-in-body":
 			say("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
 			if r.URL.RawQuery != "" {
-				time.Sleep(100 * time.Millisecond) // so that it has been passed on
+				awaitClient(s, r.URL.RequestURI())
 				close(arrival(s, r.URL.RawQuery))
 			}
 			_, _ = c.Peek(1)
@@ -349,7 +367,7 @@ func serveHTTP2(s *beside.Side) string {
 		case "cut":
 			_, _ = io.WriteString(w, "half")
 			_ = http.NewResponseController(w).Flush()
-			time.Sleep(50 * time.Millisecond)
+			awaitClient(s, r.URL.Path)
 			panic(http.ErrAbortHandler)
 		case "grpc":
 			w.Header().Set("Content-Type", "application/grpc")
@@ -402,7 +420,7 @@ func produce(s *beside.Side, f fault) (port int, err error) {
 			authority = tcpAuthority(len(tcpServices) - 1)
 		}
 		client := c.HTTP(authority, f.kind == "http2" || f.kind == "grpc" || f.kind == "leaves2")
-		ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
+		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
 		if strings.HasPrefix(f.kind, "leaves") {
 			_, query, _ := strings.Cut(f.what, "?")
@@ -426,6 +444,9 @@ func produce(s *beside.Side, f fault) (port int, err error) {
 		}
 		resp, err := client.Do(req)
 		if err == nil {
+			if _, err := io.ReadFull(resp.Body, make([]byte, len("half"))); err == nil {
+				arrive(s, path)
+			}
 			_, _ = io.Copy(io.Discard, resp.Body) // it may be cut off
 			_ = resp.Body.Close()
 		}
@@ -441,9 +462,11 @@ func produce(s *beside.Side, f fault) (port int, err error) {
 		if _, err := io.WriteString(conn, strings.NewReplacer(`\r`, "\r", `\n`, "\n", `\0`, "\x00", `\t`, "\t", `\xff`, "\xff", `\x7f`, "\x7f", `\x01`, "\x01").Replace(f.what)); err != nil {
 			return 0, err
 		}
-		late := time.AfterFunc(time.Second, func() { _ = conn.Close() }) // of those whose connection is kept
+		late := time.AfterFunc(patience, func() { _ = conn.Close() })
 		defer late.Stop()
-		_, _ = io.Copy(io.Discard, conn) // the answer, and the end
+		_, _ = conn.Read(make([]byte, 1)) // the connection may end without an answer
+		late.Reset(time.Second)           // of those whose connection is kept
+		_, _ = io.Copy(io.Discard, conn)  // the answer, and the end
 	case "tcp":
 		i := slices.IndexFunc(tcpServices, func(t struct {
 			name, cluster string
@@ -455,7 +478,7 @@ func produce(s *beside.Side, f fault) (port int, err error) {
 		if err != nil {
 			return c.Port(), nil //nolint:nilerr // a tunnel that ends at once is one way to say it
 		}
-		_ = conn.SetDeadline(time.Now().Add(5 * time.Second))
+		_ = conn.SetDeadline(time.Now().Add(patience))
 		text := "x"
 		if f.what == resetting {
 			text += resetting
@@ -503,7 +526,7 @@ func TestSameLinesAsEnvoy(t *testing.T) {
 		}
 		wg.Wait()
 	})
-	settle(lab)
+	settle(lab, all, ports)
 	lab.Each(func(s *beside.Side) { ports[s]["connect"] = ports[s]["ok"] })
 	t.Run("operators", func(t *testing.T) { compareOperators(t, operatorFormats, lab, ports) })
 	t.Run("filters", func(t *testing.T) { compareFilters(t, lab, ports) })

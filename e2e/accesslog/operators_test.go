@@ -3,6 +3,7 @@
 package accesslog
 
 import (
+	"context"
 	"encoding/json"
 	"flag"
 	"io"
@@ -227,8 +228,22 @@ func (f *fixture) neutral(s *beside.Side, lines []map[string]values, form int, r
 	return classes[f.class](s.Neutral(v))
 }
 
-// settle gives both proxies the time to write: ours does once a second, Envoy when it ends.
-func settle(lab *beside.Lab) {
-	time.Sleep(1500 * time.Millisecond)
+// settle ends both proxies when they have written. Envoy writes its files when it ends; ours is killed, and writes each of them once a second. So the test waits until
+// the log services have heard of all faults, and then for longer than that second.
+func settle(lab *beside.Lab, all []fault, ports map[*beside.Side]map[string]int) {
+	end := time.Now().Add(patience) // what is missing then, the comparisons name
+	lab.Each(func(s *beside.Side) {
+		for !reported(s, all, ports[s]) && time.Now().Before(end) {
+			time.Sleep(20 * time.Millisecond)
+		}
+	})
+	// Each look asks the admin port, so that no time counts in which the proxy does not run.
+	admin := lab.Ours.Proxy.(interface {
+		Admin(ctx context.Context, method, path string) ([]byte, error)
+	})
+	for range 15 {
+		time.Sleep(100 * time.Millisecond)
+		_, _ = admin.Admin(context.Background(), http.MethodGet, "/ready") // a proxy that has ended fails the test when it is stopped
+	}
 	lab.Each((*beside.Side).Stop)
 }

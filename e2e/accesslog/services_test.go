@@ -132,6 +132,22 @@ func (s *logService) keep(name string, port any, m proto.Message) {
 	s.got[fmt.Sprint(name, " ", port)] = fields
 }
 
+// reported tells whether each logger of a side has sent its service an entry of each fault.
+func reported(s *beside.Side, all []fault, ports map[string]int) bool {
+	v, _ := logServices.Load(s.Name)
+	service := v.(*logService)
+	service.mu.Lock()
+	defer service.mu.Unlock()
+	for _, f := range all {
+		for _, logger := range []string{"http", "tcp", "otel"} {
+			if !malformed.MatchString(f.name) && service.got[fmt.Sprint(logger, " ", ports[f.name])] == nil {
+				return false
+			}
+		}
+	}
+	return true
+}
+
 // flatten writes the values in v under their paths: commonProperties.responseFlags.noRouteFound. An attribute's path has its key.
 func flatten(into map[string]string, at string, v any) {
 	switch v := v.(type) {
