@@ -172,18 +172,21 @@ func TestConnectionLifeFromXDS(t *testing.T) {
 	m.editMain(options(func(o *corev3.HttpProtocolOptions) { o.MaxRequestsPerConnection = wrapperspb.UInt32(3) }))
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 
-	get := func(c *http.Client) (closed bool) {
+	get := func(c *http.Client) (closed bool, err error) {
 		resp, err := c.Get("http://helloworld:5000/hello")
-		must(t, err)
+		if err != nil {
+			return false, err
+		}
 		_, err = io.Copy(io.Discard, resp.Body)
-		must(t, errors.Join(err, resp.Body.Close()))
-		return resp.Close
+		return resp.Close, errors.Join(err, resp.Body.Close())
 	}
 	cl := m.client("sleep")
 	for i := range 4 {
 		c := cl.http(httpVIP)
 		for k := range 3 {
-			if closed, last := get(c), k == 2; closed != last {
+			closed, err := get(c)
+			must(t, err)
+			if closed != (k == 2) {
 				t.Errorf("tunnel %d, request %d of 3: Connection: close is %t", i, k+1, closed)
 			}
 		}
@@ -209,11 +212,14 @@ func TestConnectionLifeFromXDS(t *testing.T) {
 	eventually(t, "GOAWAY and Connection: close by age", func() error { // when the new limits have come
 		cl := m.client("sleep")
 		c := cl.http(httpVIP)
-		get(c)
+		if _, err := get(c); err != nil { // the connection may be too old for its first tunnel already
+			return err
+		}
 		time.Sleep(60 * time.Millisecond)
-		if closed := get(c); !closed || cl.conn.CanOpen() {
+		closed, err := get(c)
+		if err == nil && (!closed || cl.conn.CanOpen()) {
 			return errNotYet
 		}
-		return nil
+		return err
 	})
 }

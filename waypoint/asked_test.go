@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/durationpb"
 )
 
 // authorizer is an authorization service.
@@ -75,6 +76,7 @@ func TestKeptTunnelsAreAskedAbout(t *testing.T) {
 					t.Fatal(s)
 				}
 				packed, err := anypb.New(&networkauthzv3.ExtAuthz{StatPrefix: "x", TransportApiVersion: corev3.ApiVersion_V3, GrpcService: &corev3.GrpcService{
+					Timeout:         durationpb.New(time.Minute),
 					TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: "authorizer"}}}})
 				must(t, err)
 				m.push(t, func() {

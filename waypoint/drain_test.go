@@ -16,16 +16,18 @@ import (
 // server ends by itself.
 func TestDrain(t *testing.T) {
 	t.Parallel()
-	m := sampleMesh(t, withoutPolicy)
-	release := make(chan struct{})
+	const grace = 6 * time.Second
+	m := sampleMesh(t, withoutPolicy, withoutTimeouts)
+	arrived, release := make(chan struct{}), make(chan struct{})
 	m.hbonePod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/hello/slow" {
+			close(arrived)
 			<-release
 		}
 		fmt.Fprint(w, "done")
 	})))
 	m.endpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.Drain{Grace: 3 * time.Second})
+	m.start(waypoint.Drain{Grace: grace})
 	cl := m.client("sleep")
 	c := cl.http(httpVIP)
 	type answer struct {
@@ -44,13 +46,11 @@ func TestDrain(t *testing.T) {
 		_ = resp.Body.Close()
 		slow <- answer{resp.StatusCode, string(b), err}
 	}()
-	eventually(t, "the slow request is under way", func() error {
-		if cl.conn.ActiveStreams() == 0 {
-			return errNotYet
-		}
-		return nil
-	})
-	time.Sleep(50 * time.Millisecond)
+	select {
+	case <-arrived:
+	case a := <-slow:
+		t.Fatalf("the slow request has not arrived: %+v", a)
+	}
 
 	began := time.Now()
 	m.stop()
@@ -83,7 +83,7 @@ func TestDrain(t *testing.T) {
 			t.Errorf("Run: %v", err)
 		}
 		m.ended <- nil
-	case <-time.After(8 * time.Second):
+	case <-time.After(grace + 5*time.Second):
 		t.Error("the server does not end")
 	}
 }

@@ -25,14 +25,16 @@ func TestEndOfTheCertificate(t *testing.T) {
 	}
 	end := replace(10 * time.Second) // and dated back by a minute
 	must(t, m.server.Ready())
+	var ready time.Time // it still was, then or later
 	eventually(t, "not ready", func() error {
-		if m.server.Ready() == nil {
+		if now := time.Now(); m.server.Ready() == nil {
+			ready = now
 			return errNotYet
 		}
 		return nil
 	})
-	if now := time.Now(); now.After(end) {
-		t.Errorf("the pod left %s after clients began to refuse it", now.Sub(end))
+	if ready.After(end.Add(-time.Second / 2)) { // it leaves a tenth of its life before
+		t.Errorf("the pod was ready %s before clients began to refuse it", end.Sub(ready))
 	}
 	m.server.Problems().Tell()
 	for _, want := range []string{"level=ERROR", "the workload certificate is not renewed", "ends at "} {

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -49,7 +50,7 @@ func (m *mesh) editCluster(name string, edit func(*upstreamv3.HttpProtocolOption
 	m.ads.set(name, &c)
 }
 
-// rawPod answers each request with the same bytes, and gives the heads that it gets.
+// rawPod answers each request with the same bytes, and gives the first ten heads that it gets.
 func (m *mesh) rawPod(answer string) <-chan string {
 	heads := make(chan string, 10)
 	m.hbonePod(podV1, func(c net.Conn) {
@@ -60,7 +61,10 @@ func (m *mesh) rawPod(answer string) <-chan string {
 			if err != nil {
 				return
 			}
-			heads <- head
+			select {
+			case heads <- head:
+			default:
+			}
 			if _, err := io.WriteString(c, answer); err != nil {
 				return
 			}
@@ -162,15 +166,17 @@ func TestRequestsThatTakeTooLong(t *testing.T) {
 
 // Connections without requests are closed after idle_timeout: a client's, and those to endpoints.
 func TestIdleConnections(t *testing.T) {
-	t.Parallel() // it waits
+	t.Parallel()                 // it waits
+	const idle = 6 * time.Second // the endpoint's connection takes up to two, and longer on a busy machine
 	m := sampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
-		h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{IdleTimeout: durationpb.New(3 * time.Second)}
+		h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{IdleTimeout: durationpb.New(idle)}
 		h.DrainTimeout = durationpb.New(time.Millisecond)
 	}))
 	m.editCluster(httpCluster, func(o *upstreamv3.HttpProtocolOptions, _ *corev3.Http1ProtocolOptions) {
 		o.CommonHttpProtocolOptions.IdleTimeout = durationpb.New(time.Second)
 	})
 	closed := make(chan struct{})
+	tell := sync.OnceFunc(func() { close(closed) }) // a second request that is late gets a connection of its own
 	m.hbonePod(podV1, func(c net.Conn) {
 		r := bufio.NewReader(c)
 		for {
@@ -180,7 +186,7 @@ func TestIdleConnections(t *testing.T) {
 			_, _ = io.WriteString(c, "HTTP/1.1 204 OK\r\n\r\n") // who has gone needs no answer
 		}
 		_ = c.Close()
-		close(closed)
+		tell()
 	})
 	m.endpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
@@ -205,7 +211,7 @@ func TestIdleConnections(t *testing.T) {
 	}
 	select {
 	case err := <-ended:
-		if err != io.EOF || time.Since(begin) < 3*time.Second {
+		if err != io.EOF || time.Since(begin) < idle {
 			t.Errorf("after %v: %v", time.Since(begin), err)
 		}
 	case <-time.After(20 * time.Second):

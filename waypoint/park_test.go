@@ -28,15 +28,19 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 	const n = 50
 	var clients []*http.Client
 	for range n {
-		h := c.http(httpVIP)
-		clients = append(clients, h)
-		if s, _ := do(t, h, "GET", "http://helloworld:5000/hello", ""); s != 200 {
-			t.Fatal(s)
+		clients = append(clients, c.http(httpVIP))
+	}
+	eventually(t, "a goroutine in each tunnel", func() error { // in a slow round the first ones are parked before the last one is asked
+		for _, h := range clients {
+			if s, _ := do(t, h, "GET", "http://helloworld:5000/hello", ""); s != 200 {
+				t.Fatal(s)
+			}
 		}
-	}
-	if got := waiting(); got != n {
-		t.Errorf("%d goroutines wait for requests in %d tunnels", got, n)
-	}
+		if got := waiting(); got != n {
+			return fmt.Errorf("%d goroutines wait for requests in %d tunnels", got, n)
+		}
+		return nil
+	})
 	allParked(t)
 	for round := range 3 {
 		for _, h := range clients {
