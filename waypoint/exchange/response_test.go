@@ -3,6 +3,7 @@ package exchange
 import (
 	"io"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
@@ -79,19 +80,21 @@ func (s *slowly) CloseWrite(*header.Fields) error { return nil }
 // The record says when the endpoint's last byte came, though the steps of a request share readings of the clock: a slow client is waited
 // for between two pieces, and not when all was there before.
 func TestTheLastByteHasItsOwnTime(t *testing.T) {
-	for _, c := range []struct {
-		pieces []string
-		late   bool
-	}{{[]string{"whole"}, false}, {[]string{"first", "last"}, true}, {[]string{"first", "second", "last"}, true}} {
-		const each = 30 * time.Millisecond
-		e := &exchange{http: &program.HTTP{}, down: &slowly{each: each}}
-		e.start = time.Now()
-		e.copyResponse(&answering{pieces: c.pieces})
-		last, ok := e.rec.Timing.UpstreamLastRx.SinceStart().Get()
-		if !ok || (last >= each) != c.late || !e.ended {
-			t.Errorf("%q: the last byte came after %v (%v)", c.pieces, last, ok)
+	synctest.Test(t, func(t *testing.T) {
+		for _, c := range []struct {
+			pieces []string
+			late   bool
+		}{{[]string{"whole"}, false}, {[]string{"first", "last"}, true}, {[]string{"first", "second", "last"}, true}} {
+			const each = 30 * time.Millisecond
+			e := &exchange{http: &program.HTTP{}, down: &slowly{each: each}}
+			e.start = time.Now()
+			e.copyResponse(&answering{pieces: c.pieces})
+			last, ok := e.rec.Timing.UpstreamLastRx.SinceStart().Get()
+			if !ok || (last >= each) != c.late || !e.ended {
+				t.Errorf("%q: the last byte came after %v (%v)", c.pieces, last, ok)
+			}
 		}
-	}
+	})
 }
 
 // socketed is an answer of HTTP/1.1 on a socket: it may be asked for blocks and has none, and does not know how much has come.

@@ -15,11 +15,14 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/test/bufconn"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
@@ -27,6 +30,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/proxy"
@@ -132,7 +136,20 @@ func canonical(m proto.Message) string {
 	return string(text)
 }
 
-func TestSharedCases(t *testing.T) {
+// inMemory is a network that has its listeners by address.
+type inMemory map[string]*bufconn.Listener
+
+func (n inMemory) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
+	if l := n[address]; l != nil {
+		return l.DialContext(ctx)
+	}
+	return nil, syscall.ECONNREFUSED
+}
+
+// Time is simulated: some cases have a timeout of 0.3 s, which only a service that hangs may exceed.
+func TestSharedCases(t *testing.T) { synctest.Test(t, sharedCases) }
+
+func sharedCases(t *testing.T) {
 	text, err := os.ReadFile(shared)
 	if err != nil {
 		t.Fatal(err)
@@ -141,14 +158,17 @@ func TestSharedCases(t *testing.T) {
 	if err := yaml.Unmarshal(text, s); err != nil {
 		t.Fatal(err)
 	}
-	overGRPC, overHTTP := listen(t), listen(t)
+	at := func(port int) net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port} }
+	overGRPC, overHTTP := bufconn.Listen(1<<16), bufconn.Listen(1<<16)
+	t.Cleanup(func() { _ = overHTTP.Close() })
+	network := cluster.Options{Dialer: inMemory{at(2).String(): overGRPC, at(3).String(): overHTTP}}
 	server := grpc.NewServer()
 	servicev3.RegisterAuthorizationServer(server, s)
 	go func() { _ = server.Serve(overGRPC) }() // ends with Stop
 	t.Cleanup(server.Stop)
 	go func() { _ = http.Serve(overHTTP, s) }() //nolint:gosec // ends with the listener
-	o := proxy.Parts{Stats: metrics.NewStats(), Clusters: clusters(t, to("authz", overGRPC.Addr(), program.UpstreamHTTP2), to("authz-http", overHTTP.Addr(), program.UpstreamHTTP1),
-		to("closed", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: 1}, program.UpstreamHTTP2))}
+	o := proxy.Parts{Stats: metrics.NewStats(), Clusters: clustersWith(t, network, to("authz", at(2), program.UpstreamHTTP2), to("authz-http", at(3), program.UpstreamHTTP1),
+		to("closed", at(1), program.UpstreamHTTP2))}
 
 	var got strings.Builder
 	for _, c := range s.Cases {
@@ -196,16 +216,6 @@ func TestSharedCases(t *testing.T) {
 	if len(is) != len(should) {
 		t.Errorf("%s has %d lines, want %d", file, len(should), len(is))
 	}
-}
-
-func listen(t *testing.T) net.Listener {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = l.Close() })
-	return l
 }
 
 func asJSON(t *testing.T, o object) string {

@@ -81,7 +81,12 @@ func newWorld(t *testing.T) *world {
 
 func clusters(t *testing.T, list ...*program.Cluster) *cluster.Manager {
 	t.Helper()
-	m := cluster.NewManager(cluster.Options{})
+	return clustersWith(t, cluster.Options{}, list...)
+}
+
+func clustersWith(t *testing.T, o cluster.Options, list ...*program.Cluster) *cluster.Manager {
+	t.Helper()
+	m := cluster.NewManager(o)
 	t.Cleanup(m.Close)
 	p := &program.Program{Clusters: map[string]*program.Cluster{}}
 	for _, c := range list {

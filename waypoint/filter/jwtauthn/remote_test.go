@@ -145,6 +145,7 @@ func TestNoKeys(t *testing.T) {
 		s, clusters := newKeyServer(t, body)
 		w := newWorld(clusters)
 		f := w.filter(t, fromServer(""), `,"rules":[{"match":{"prefix":"/"},"requires":{"requires_any":{"requirements":[{"provider_name":"p"},{"allow_missing":{}}]}}}]`)
+		remoteOf(f).pause = time.Hour // until the test ends it
 		token := bearer(w.sign(t, "RS256", `{"iss":"me"}`))
 		for range 3 {
 			if got := outcome(f, New("GET", "/", token)); got != "401 Jwks remote fetch is failed" {
