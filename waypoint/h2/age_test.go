@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/net/http2"
@@ -17,75 +18,81 @@ import (
 // learnt of it are served like the others, later ones it has been told not to send. As Rust's h2 does, this one answers the PING behind the
 // first GOAWAY before it sends what was waiting.
 func TestMaxStreams(t *testing.T) {
-	ended := make(chan error, 1)
-	addr := listen(t, func(nc net.Conn) {
-		ended <- NewServer(nc, Options{MaxStreams: 3}, func(s *Stream) {
-			_ = s.WriteHead(ok(), true) // what fails the client sees
-		}).Serve()
-	})
-	fr, _ := rawClient(t, addr)
-	next := uint32(1)
-	ask := func() {
-		if err := fr.WriteHeaders(http2.HeadersFrameParam{StreamID: next, EndHeaders: true, EndStream: true, BlockFragment: getBlock(t)}); err != nil {
-			t.Fatal(err)
-		}
-		next += 2
-	}
-	answered := map[uint32]bool{}
-	goneAway := func() (last uint32, ping *[8]byte) {
-		for {
-			f, err := fr.ReadFrame()
-			if err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		ended := make(chan error, 1)
+		nc, theirs := net.Pipe()
+		defer func() { _ = theirs.Close() }()
+		go func() {
+			ended <- NewServer(nc, Options{MaxStreams: 3}, func(s *Stream) {
+				_ = s.WriteHead(ok(), true) // what fails the client sees
+			}).Serve()
+		}()
+		_, _ = io.WriteString(theirs, http2.ClientPreface) // what fails shows in the first request
+		fr := http2.NewFramer(theirs, theirs)
+		_ = fr.WriteSettings()
+		next := uint32(1)
+		ask := func() {
+			if err := fr.WriteHeaders(http2.HeadersFrameParam{StreamID: next, EndHeaders: true, EndStream: true, BlockFragment: getBlock(t)}); err != nil {
 				t.Fatal(err)
 			}
-			switch f := f.(type) {
-			case *http2.HeadersFrame:
-				answered[f.StreamID] = true
-			case *http2.PingFrame:
-				return last, &f.Data
-			case *http2.GoAwayFrame:
-				if f.ErrCode != http2.ErrCodeNo {
-					t.Fatalf("GOAWAY %v", f.ErrCode)
+			next += 2
+		}
+		answered := map[uint32]bool{}
+		goneAway := func() (last uint32, ping *[8]byte) {
+			for {
+				f, err := fr.ReadFrame()
+				if err != nil {
+					t.Fatal(err)
 				}
-				if last = f.LastStreamID; last != maxStreamID {
-					return last, nil
+				switch f := f.(type) {
+				case *http2.HeadersFrame:
+					answered[f.StreamID] = true
+				case *http2.PingFrame:
+					return last, &f.Data
+				case *http2.GoAwayFrame:
+					if f.ErrCode != http2.ErrCodeNo {
+						t.Fatalf("GOAWAY %v", f.ErrCode)
+					}
+					if last = f.LastStreamID; last != maxStreamID {
+						return last, nil
+					}
 				}
 			}
 		}
-	}
-	for range 3 {
+		for range 3 {
+			ask()
+		}
+		first, ping := goneAway()
+		if first != maxStreamID || ping == nil {
+			t.Fatalf("the first GOAWAY names stream %d, want the highest number and a PING behind it", first)
+		}
+		ask() // it was on its way
+		if err := fr.WritePing(true, *ping); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(50 * time.Millisecond) // all streams have ended by now
 		ask()
-	}
-	first, ping := goneAway()
-	if first != maxStreamID || ping == nil {
-		t.Fatalf("the first GOAWAY names stream %d, want the highest number and a PING behind it", first)
-	}
-	ask() // it was on its way
-	if err := fr.WritePing(true, *ping); err != nil {
-		t.Fatal(err)
-	}
-	time.Sleep(50 * time.Millisecond) // all streams have ended by now
-	ask()
-	if last, _ := goneAway(); last != 9 {
-		t.Errorf("the second GOAWAY names stream %d, want 9", last)
-	}
-	for { // the last answer may come behind it
-		f, err := fr.ReadFrame()
-		if err != nil {
-			break
+		if last, _ := goneAway(); last != 9 {
+			t.Errorf("the second GOAWAY names stream %d, want 9", last)
 		}
-		if h, ok := f.(*http2.HeadersFrame); ok {
-			answered[h.StreamID] = true
+		for { // the last answer may come behind it
+			f, err := fr.ReadFrame()
+			if err != nil {
+				break
+			}
+			if h, ok := f.(*http2.HeadersFrame); ok {
+				answered[h.StreamID] = true
+			}
 		}
-	}
-	for id := uint32(1); id <= 9; id += 2 {
-		if !answered[id] {
-			t.Errorf("stream %d is not answered", id)
+		for id := uint32(1); id <= 9; id += 2 {
+			if !answered[id] {
+				t.Errorf("stream %d is not answered", id)
+			}
 		}
-	}
-	if err := <-ended; err != nil {
-		t.Errorf("the connection ends with %v", err)
-	}
+		if err := <-ended; err != nil {
+			t.Errorf("the connection ends with %v", err)
+		}
+	})
 }
 
 func getBlock(t *testing.T) []byte {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/net/http2"
@@ -283,29 +284,30 @@ func TestTunnelClose(t *testing.T) {
 }
 
 func TestCloseEndsABlockedWrite(t *testing.T) {
-	_, client := pair(t, Options{}, Options{}, func(s *Stream) {
+	inTime(t, Options{}, Options{}, func(s *Stream) {
 		readHead(t, s)
 		_ = s.WriteHead(ok(), false)
 		<-s.c.Done()
-	})
-	s := open(t, client, connectHead(), false)
-	readHead(t, s)
-	tun := s.Tunnel()
-	failed := make(chan error, 1)
-	go func() {
-		_, err := io.Copy(struct{ io.Writer }{tun}, &pattern{n: 1 << 20})
-		failed <- err
-	}()
-	time.Sleep(20 * time.Millisecond)
-	_ = tun.Close()
-	select {
-	case err := <-failed:
-		if err == nil {
-			t.Error("it wrote more than the window")
+	}, func(_, client *Conn) {
+		s := open(t, client, connectHead(), false)
+		readHead(t, s)
+		tun := s.Tunnel()
+		failed := make(chan error, 1)
+		go func() {
+			_, err := io.Copy(struct{ io.Writer }{tun}, &pattern{n: 1 << 20})
+			failed <- err
+		}()
+		synctest.Wait()
+		_ = tun.Close()
+		select {
+		case err := <-failed:
+			if err == nil {
+				t.Error("it wrote more than the window")
+			}
+		case <-time.After(500 * time.Millisecond): // before the linger's reset
+			t.Error("Write still waits")
 		}
-	case <-time.After(500 * time.Millisecond): // before the linger's reset
-		t.Error("Write still waits")
-	}
+	})
 }
 
 // A head that waits for room in the output learns that the connection has broken, although the connection does not know its stream yet.

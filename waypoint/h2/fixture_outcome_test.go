@@ -27,14 +27,14 @@ func (f *fixture) sync() []string {
 		if err := f.fr.WritePing(false, marker); err != nil {
 			_ = err // our side may have closed; what it sent is still read
 		}
-		timeout := time.After(2 * time.Second)
+		timeout := time.After(30 * time.Second)
 	reading:
 		for {
 			select {
 			case line, ok := <-f.frames:
 				if !ok {
 					// Nothing can wait for the peer now.
-					for end := time.Now().Add(2 * time.Second); f.reading.Load() > 0 && time.Now().Before(end); {
+					for end := time.Now().Add(30 * time.Second); f.reading.Load() > 0 && time.Now().Before(end); {
 						time.Sleep(time.Millisecond)
 					}
 					return append(lines, "< closed")

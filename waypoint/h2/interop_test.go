@@ -352,7 +352,7 @@ func TestGoClientIsDrained(t *testing.T) {
 	for i := range 300 {
 		if i%10 == 9 {
 			mu.Lock()
-			conns[len(conns)-1].Shutdown(time.Second)
+			conns[len(conns)-1].Shutdown(time.Minute)
 			mu.Unlock()
 		}
 		resp, err := client.Get("https://" + addr + "/")

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/net/http2"
@@ -99,41 +100,46 @@ func TestResetOvertakesTheHead(t *testing.T) {
 
 // A server has time to look at a request before it hears that the request has been given up; who gave it up need not wait.
 func TestResetOfAnUnseenRequest(t *testing.T) {
-	seen := make(chan time.Duration, 1)
-	addr := listen(t, func(nc net.Conn) {
-		_, _ = io.ReadFull(nc, make([]byte, len(http2.ClientPreface)))
-		fr := http2.NewFramer(nc, nc)
-		_ = fr.WriteSettings()
-		var began time.Time
-		for {
-			f, err := fr.ReadFrame()
-			if err != nil {
-				return
+	synctest.Test(t, func(t *testing.T) {
+		seen := make(chan time.Duration, 1)
+		ours, nc := net.Pipe()
+		go func() {
+			_, _ = io.ReadFull(nc, make([]byte, len(http2.ClientPreface)))
+			fr := http2.NewFramer(nc, nc)
+			_ = fr.WriteSettings()
+			var began time.Time
+			for {
+				f, err := fr.ReadFrame()
+				if err != nil {
+					return
+				}
+				switch f.Header().Type {
+				case http2.FrameHeaders:
+					began = time.Now()
+				case http2.FrameRSTStream:
+					seen <- time.Since(began)
+				}
 			}
-			switch f.Header().Type {
-			case http2.FrameHeaders:
-				began = time.Now()
-			case http2.FrameRSTStream:
-				seen <- time.Since(began)
-			}
+		}()
+		client := NewClient(ours, Options{})
+		go func() { _ = client.Serve() }()
+		defer client.Close(nil)
+		s := open(t, client, get("/"), true)
+		s.Reset(message.Cancel)
+		s.Reset(message.Cancel)
+		var h message.Head
+		var e *message.ResetError
+		if _, err := s.ReadHead(&h); !errors.As(err, &e) || e.Code != message.Cancel {
+			t.Error(err)
 		}
+		if client.ActiveStreams() != 1 {
+			t.Error("the place of a stream is given away that the server still counts")
+		}
+		if d := <-seen; d < unseenFor/2 {
+			t.Errorf("reset %v after the request", d)
+		}
+		eventually(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
 	})
-	client := dialOurs(t, addr, Options{})
-	s := open(t, client, get("/"), true)
-	s.Reset(message.Cancel)
-	s.Reset(message.Cancel)
-	var h message.Head
-	var e *message.ResetError
-	if _, err := s.ReadHead(&h); !errors.As(err, &e) || e.Code != message.Cancel {
-		t.Error(err)
-	}
-	if client.ActiveStreams() != 1 {
-		t.Error("the place of a stream is given away that the server still counts")
-	}
-	if d := <-seen; d < unseenFor/2 {
-		t.Errorf("reset %v after the request", d)
-	}
-	eventually(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
 }
 
 // The whole answer may come in the moment in which its request is given up as unseen. Its bytes leave the budget all the same.

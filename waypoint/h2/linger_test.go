@@ -43,27 +43,28 @@ func TestGoAwayIsFollowedByTheEnd(t *testing.T) {
 		wantGoAwayAndEnd(t, c)
 	})
 	t.Run("tunnel", func(t *testing.T) {
-		_, client := pair(t, Options{}, Options{}, func(s *Stream) {
+		inTime(t, Options{}, Options{}, func(s *Stream) {
 			readHead(t, s)
 			_ = s.WriteHead(ok(), false)
 			time.Sleep(20 * time.Millisecond)
 			serve(s.Tunnel())
+		}, func(_, client *Conn) {
+			s := open(t, client, connectHead(), false)
+			reset := make(chan *message.ResetError, 1)
+			s.OnReset(func(e *message.ResetError) { reset <- e })
+			readHead(t, s)
+			if _, err := s.Write(broken); err != nil {
+				t.Fatal(err)
+			}
+			wantGoAwayAndEnd(t, s)
+			_ = s.CloseWrite(nil)
+			eventually(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
+			select {
+			case e := <-reset:
+				t.Error("a reset:", e)
+			default:
+			}
 		})
-		s := open(t, client, connectHead(), false)
-		reset := make(chan *message.ResetError, 1)
-		s.OnReset(func(e *message.ResetError) { reset <- e })
-		readHead(t, s)
-		if _, err := s.Write(broken); err != nil {
-			t.Fatal(err)
-		}
-		wantGoAwayAndEnd(t, s)
-		_ = s.CloseWrite(nil)
-		eventually(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
-		select {
-		case e := <-reset:
-			t.Error("a reset:", e)
-		default:
-		}
 	})
 }
 

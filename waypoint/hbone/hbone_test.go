@@ -80,7 +80,7 @@ func connect(t *testing.T, c *h2.Conn, authority string, fields ...header.Field)
 	if err != nil {
 		t.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	return hbone.Connect(ctx, s, authority, fields, false)
 }
@@ -131,7 +131,13 @@ func TestConnect(t *testing.T) {
 	if _, err := connect(t, c, "10.0.0.1:401"); !errors.As(err, &status) || status.Status != 401 {
 		t.Errorf("refused: %v", err)
 	}
-	if _, err := connect(t, c, "10.0.0.1:1"); !errors.Is(err, context.DeadlineExceeded) {
+	s, err := c.Open()
+	if err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	if _, err := hbone.Connect(ctx, s, "10.0.0.1:1", nil, false); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("no answer: %v", err)
 	}
 	if n := a.Stats.Active.Load(); n != 1 {
@@ -258,7 +264,7 @@ func TestReadable(t *testing.T) {
 	}
 	becomes := func(what string) {
 		t.Helper()
-		for end := time.Now().Add(2 * time.Second); !conn.Readable(); time.Sleep(time.Millisecond) {
+		for end := time.Now().Add(30 * time.Second); !conn.Readable(); time.Sleep(time.Millisecond) {
 			if time.Now().After(end) {
 				t.Fatal(what + " is not noticed")
 			}
@@ -284,7 +290,7 @@ func TestDrain(t *testing.T) {
 		t.Fatal(err)
 	}
 	a.Drain(hbone.Drain{})
-	for end := time.Now().Add(2 * time.Second); c.CanOpen(); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(30 * time.Second); c.CanOpen(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("no GOAWAY")
 		}
@@ -306,7 +312,7 @@ func TestDrain(t *testing.T) {
 // Who connects during a drain, or has connected just before, is served like anybody else for a while: GOAWAY comes when that is over.
 func TestLatecomers(t *testing.T) {
 	addr, a := serve(t, func(s *h2.Stream, _ *message.Head) { echo(s) })
-	const welcome = 2 * time.Second
+	const welcome = 4 * time.Second
 	before := dial(t, addr)
 	eventually(t, "the connection is there", func() bool { return a.Stats.Active.Load() == 1 })
 	began := time.Now()

@@ -28,8 +28,12 @@ func TestNewcomers(t *testing.T) {
 		t.Cleanup(func() { _ = c.Close() })
 		return c
 	}
-	open := func(c net.Conn) bool {
-		_ = c.SetReadDeadline(time.Now().Add(50 * time.Millisecond)) // a closed connection tells at the next read
+	open := func(c net.Conn, wanted bool) bool {
+		patience := 5 * time.Second // less than a handshake may take
+		if wanted {
+			patience = 50 * time.Millisecond
+		}
+		_ = c.SetReadDeadline(time.Now().Add(patience)) // a closed connection tells at the next read
 		_, err := c.Read(make([]byte, 1))
 		return os.IsTimeout(err)
 	}
@@ -47,12 +51,13 @@ func TestNewcomers(t *testing.T) {
 		}
 	}
 	for i, c := range quiet {
-		if !open(c) {
+		if !open(c, true) {
 			t.Errorf("connection %d of the client that has few has been closed", i)
 		}
 	}
 	for i, c := range crowd {
-		if got, want := open(c), i >= 13; got != want {
+		want := i >= 13
+		if got := open(c, want); got != want {
 			t.Errorf("connection %d of the client that has many: open %v, wanted %v", i, got, want)
 		}
 	}

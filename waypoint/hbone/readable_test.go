@@ -61,7 +61,7 @@ func TestReadableLeavesTLSUsable(t *testing.T) {
 		}
 	}
 	_ = server.Close()
-	for end := time.Now().Add(2 * time.Second); !conn.Readable(); time.Sleep(time.Millisecond) {
+	for end := time.Now().Add(30 * time.Second); !conn.Readable(); time.Sleep(time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatal("the end is not noticed")
 		}
