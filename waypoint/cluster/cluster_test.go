@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -217,6 +218,7 @@ func connectionsFor250(t *testing.T, limit uint32) int {
 		Limits: program.CircuitBreakers{MaxConnections: limit, MaxPending: unlimited, MaxRequests: unlimited}})
 	h := c.Hosts()[0]
 	var wg sync.WaitGroup
+	var placed atomic.Int64 // requests that have a stream, or have failed to get one
 	failed := make(chan error, 250)
 	for range 250 {
 		wg.Add(1)
@@ -224,11 +226,12 @@ func connectionsFor250(t *testing.T, limit uint32) int {
 			defer wg.Done()
 			failed <- func() error {
 				l, ok := h.TryAcquire(message.HTTP11, nil)
+				var err error
 				if !ok {
-					var err error
-					if l, err = h.Acquire(context.Background(), message.HTTP11, nil); err != nil {
-						return err
-					}
+					l, err = h.Acquire(context.Background(), message.HTTP11, nil)
+				}
+				if placed.Add(1); err != nil {
+					return err
 				}
 				defer l.Release()
 				if err := l.Stream.WriteHead(&message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: "/"}, true); err != nil {
@@ -248,7 +251,13 @@ func connectionsFor250(t *testing.T, limit uint32) int {
 			}()
 		}()
 	}
-	time.Sleep(300 * time.Millisecond) // all of them are waiting for their answer
+	for end := time.Now().Add(30 * time.Second); placed.Load() < min(250, 100*int64(limit)); time.Sleep(time.Millisecond) {
+		if time.Now().After(end) {
+			t.Errorf("only %d requests have a stream", placed.Load())
+			break
+		}
+	}
+	time.Sleep(300 * time.Millisecond) // time for connections that should not be made
 	close(release)
 	wg.Wait()
 	for range 250 {

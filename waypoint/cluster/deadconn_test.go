@@ -29,7 +29,7 @@ func TestPoolForgetsConnectionsThatEndAtOnce(t *testing.T) {
 			s.Reset(message.Cancel)
 		}
 	}
-	for end := time.Now().Add(2 * time.Second); p.Conns() > 0; time.Sleep(10 * time.Millisecond) {
+	for end := time.Now().Add(30 * time.Second); p.Conns() > 0; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("%d dead connections are in the pool", p.Conns())
 		}

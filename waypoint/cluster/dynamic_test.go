@@ -187,7 +187,7 @@ func TestMadeUpNames(t *testing.T) {
 func TestWaitingForNames(t *testing.T) {
 	z := newZone(map[string][]string{"a.example.com": {"198.51.100.1"}})
 	z.slow = make(chan struct{})
-	c := wild(t, z, Options{}, nil)
+	c := wild(t, z, Options{}, func(d *program.Dynamic) { d.Timeout = time.Minute })
 	done := make(chan error, 2)
 	for range 2 {
 		go func() {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/net/dns/dnsmessage"
@@ -206,39 +207,41 @@ func TestNamesOfAClusterExpire(t *testing.T) {
 
 // A name that is gone leaves no endpoint, but for LOGICAL_DNS; a server that does not answer leaves those that were there.
 func TestNameThatIsGone(t *testing.T) {
-	z := newZone(map[string][]string{"a.example": {"192.0.2.1"}})
-	m := NewManager(Options{Resolver: z})
-	t.Cleanup(m.Close)
-	cluster := func(name string, keeps bool) *program.Cluster {
-		return &program.Cluster{Name: name, DNS: &program.DNS{RefreshRate: 5 * time.Millisecond, KeepsLast: keeps, Names: []program.DNSName{
-			{Host: "a.example", Port: 80, Template: program.Endpoint{Weight: 1}}}}}
-	}
-	m.Update(&program.Program{Clusters: map[string]*program.Cluster{"strict": cluster("strict", false), "logical": cluster("logical", true)}})
-	reaches := func(name string) bool { _, err := m.Get(name).Pick(&PickContext{}); return err == nil }
-	// looked waits until each cluster has asked for the name again.
-	looked := func() {
-		for before, end := z.count("a.example"), time.Now().Add(10*time.Second); z.count("a.example") < before+6; time.Sleep(time.Millisecond) {
-			if time.Now().After(end) {
+	synctest.Test(t, func(t *testing.T) {
+		z := newZone(map[string][]string{"a.example": {"192.0.2.1"}})
+		m := NewManager(Options{Resolver: z})
+		t.Cleanup(m.Close)
+		cluster := func(name string, keeps bool) *program.Cluster {
+			return &program.Cluster{Name: name, DNS: &program.DNS{RefreshRate: 5 * time.Millisecond, KeepsLast: keeps, Names: []program.DNSName{
+				{Host: "a.example", Port: 80, Template: program.Endpoint{Weight: 1}}}}}
+		}
+		m.Update(&program.Program{Clusters: map[string]*program.Cluster{"strict": cluster("strict", false), "logical": cluster("logical", true)}})
+		reaches := func(name string) bool { _, err := m.Get(name).Pick(&PickContext{}); return err == nil }
+		// looked waits until each cluster has asked for the name again.
+		looked := func() {
+			before := z.count("a.example")
+			time.Sleep(50 * time.Millisecond)
+			if synctest.Wait(); z.count("a.example") < before+6 {
 				t.Fatal("nobody asks again")
 			}
 		}
-	}
-	if !reaches("strict") || !reaches("logical") {
-		t.Fatal("no endpoint")
-	}
-	z.fail(&net.DNSError{Err: "server misbehaving", Name: "a.example", IsTemporary: true})
-	if looked(); !reaches("strict") {
-		t.Error("a server that fails takes the endpoint away")
-	}
-	z.fail(nil)
-	z.set("a.example")
-	if looked(); reaches("strict") || !reaches("logical") {
-		t.Errorf("the name is gone: strict %v, logical %v", reaches("strict"), reaches("logical"))
-	}
-	z.set("a.example", "192.0.2.2")
-	if looked(); !reaches("strict") {
-		t.Error("the name is back")
-	}
+		if !reaches("strict") || !reaches("logical") {
+			t.Fatal("no endpoint")
+		}
+		z.fail(&net.DNSError{Err: "server misbehaving", Name: "a.example", IsTemporary: true})
+		if looked(); !reaches("strict") {
+			t.Error("a server that fails takes the endpoint away")
+		}
+		z.fail(nil)
+		z.set("a.example")
+		if looked(); reaches("strict") || !reaches("logical") {
+			t.Errorf("the name is gone: strict %v, logical %v", reaches("strict"), reaches("logical"))
+		}
+		z.set("a.example", "192.0.2.2")
+		if looked(); !reaches("strict") {
+			t.Error("the name is back")
+		}
+	})
 }
 
 // Before a name counts as gone it is asked for again, by each family that is wanted: package net may have passed over a question that failed.

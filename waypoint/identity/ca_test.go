@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 )
 
 // negativeSerial makes of a root what some appliances issue: a certificate that crypto/x509 does not read.
@@ -27,7 +26,7 @@ func negativeSerial(t *testing.T, root []byte) []byte {
 // One odd root in the CA's bundle is left out and named. The others count.
 func TestOddRootIsLeftOut(t *testing.T) {
 	t.Parallel()
-	ca, cfg := startCA(t, time.Hour)
+	ca, cfg := startCA(t)
 	odd := negativeSerial(t, newTestCA(t, "odd", nil).pem)
 	ca.set(func() { ca.moreRoots = odd })
 	var log lines
@@ -67,7 +66,7 @@ func TestMountedCertificates(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			ca, cfg := startCA(t, time.Hour)
+			ca, cfg := startCA(t)
 			cfg.OutputDir = c.output
 			for f, data := range c.files {
 				writeFile(t, data, cfg.Root, fileMountedDir, f)
@@ -96,7 +95,7 @@ func TestMountedCertificates(t *testing.T) {
 // A root in ./etc/certs is of another CA than the one that signs: it does not verify that one.
 func TestMountedRootIsNotTheCAs(t *testing.T) {
 	t.Parallel()
-	_, cfg := startCA(t, time.Hour)
+	_, cfg := startCA(t)
 	writeFile(t, newTestCA(t, "other", nil).pem, cfg.Root, fileMountedDir, rootCertFile)
 	store := runSource(t, cfg)
 	eventually(t, "a certificate", func() bool { return store.Ready(WorkloadCertificate) })
@@ -105,7 +104,7 @@ func TestMountedRootIsNotTheCAs(t *testing.T) {
 // JWT_POLICY none: a CA that knows its clients otherwise gets no token when there is none.
 func TestNoToken(t *testing.T) {
 	t.Parallel()
-	ca, cfg := startCA(t, time.Hour)
+	ca, cfg := startCA(t)
 	if err := os.Remove(filepath.Join(cfg.Root, tokenFile)); err != nil {
 		t.Fatal(err)
 	}

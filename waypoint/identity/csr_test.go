@@ -102,15 +102,15 @@ func (s *caServer) calls() int {
 }
 
 // startCA serves over TLS with a certificate for istiod and returns a root directory as in the container.
-func startCA(t *testing.T, ttl time.Duration) (*caServer, SourceConfig) {
+func startCA(t *testing.T) (*caServer, SourceConfig) {
 	t.Helper()
-	return startCAOn(t, ttl, must(net.Listen("tcp", "127.0.0.1:0")))
+	return startCAOn(t, must(net.Listen("tcp", "127.0.0.1:0")))
 }
 
-func startCAOn(t *testing.T, ttl time.Duration, ln net.Listener) (*caServer, SourceConfig) {
+func startCAOn(t *testing.T, ln net.Listener) (*caServer, SourceConfig) {
 	t.Helper()
 	ca := newTestCA(t, "mesh", nil)
-	s := &caServer{ca: ca, ttl: ttl, token: "token-1"}
+	s := &caServer{ca: ca, ttl: time.Hour, token: "token-1"}
 	chain, key := ca.issue(t, leaf{dns: []string{"istiod.istio-system.svc"}, notAfter: ca.cert.NotAfter})
 	pair := must(tls.X509KeyPair(chain, key))
 	srv := grpc.NewServer(grpc.Creds(credentials.NewServerTLSFromCert(&pair)))
@@ -163,62 +163,64 @@ func serialOf(s *Store) string {
 }
 
 func TestCSRAndRotation(t *testing.T) {
-	t.Parallel()
-	ca, cfg := startCA(t, 3*time.Second)
-	cfg.OutputDir = "out"
-	store := runSource(t, cfg)
-	eventually(t, "first certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
+	simulate(t, func(t *testing.T, s *simulation) {
+		ca, root := s.ca, s.source.root
+		ca.set(func() { ca.ttl = 3 * time.Second })
+		s.source.outputDir = outputDir(SourceConfig{Root: root, OutputDir: "out"})
+		store := keepRunning(t, s.source, s.store)
+		eventually(t, "first certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
 
-	ca.mu.Lock()
-	req, md := ca.requests[0], ca.metadata[0]
-	ca.mu.Unlock()
-	if req.GetValidityDuration() != 86400 || req.GetMetadata().GetFields()["CertSigner"].GetStringValue() != "clusterissuers.example.com/mesh" {
-		t.Errorf("request is %v", req)
-	}
-	if md.Get("clusterid")[0] != "Kubernetes" || md.Get("x-team")[0] != "blue" {
-		t.Errorf("metadata is %v", md)
-	}
-
-	// A connection that outlives the certificate it was made with.
-	peer := newWorkload(t, ca.ca, clientID)
-	server := hboneServer(t, store)
-	client := must(peer.ClientTLS(upstream(t, `{`+hboneCommon+`}`))).Config(ConnectionOptions{})
-	srv1, cli1, srvErr, _ := handshake(t, server.Config(), client)
-	wantError(t, srvErr, "")
-
-	first := serialOf(store)
-	start := time.Now()
-	// The token is replaced as the kubelet does it; the next call has to carry the new one.
-	writeFile(t, []byte("token-2"), cfg.Root, tokenFile)
-	ca.set(func() { ca.token = "token-2" })
-	eventually(t, "rotation", func() bool { return serialOf(store) != first })
-	if d := time.Since(start); d > 2800*time.Millisecond { // generous: machines are slow, but before the end of life
-		t.Errorf("rotated after %v; half of a life of 3 s is due", d)
-	}
-	eventually(t, "second rotation, past the end of the first certificate", func() bool { return time.Since(start) > 3100*time.Millisecond })
-	if _, err := srv1.Write([]byte("y")); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := cli1.Read(make([]byte, 1)); err != nil {
-		t.Errorf("connection broke: %v", err)
-	}
-	_, _, srvErr, cliErr := handshake(t, server.Config(), client)
-	wantError(t, srvErr, "")
-	wantError(t, cliErr, "")
-	for _, f := range []string{keyFile, certChainFile, rootCertFile} {
-		st, err := os.Stat(filepath.Join(cfg.Root, "out", f))
-		if err != nil || st.Mode().Perm() != 0o600 {
-			t.Errorf("OUTPUT_CERTS %s: %v", f, err)
+		ca.mu.Lock()
+		req, md := ca.requests[0], ca.metadata[0]
+		ca.mu.Unlock()
+		if req.GetValidityDuration() != 86400 || req.GetMetadata().GetFields()["CertSigner"].GetStringValue() != "clusterissuers.example.com/mesh" {
+			t.Errorf("request is %v", req)
 		}
-	}
-	if exp, ok := store.Status(WorkloadCertificate).Expiry(); !ok || time.Until(exp) > 3*time.Second {
-		t.Errorf("expiry %v %v", exp, ok)
-	}
+		if md.Get("clusterid")[0] != "Kubernetes" || md.Get("x-team")[0] != "blue" {
+			t.Errorf("metadata is %v", md)
+		}
+
+		// A connection that outlives the certificate it was made with.
+		peer := newWorkload(t, ca.ca, clientID)
+		server := hboneServer(t, store)
+		client := must(peer.ClientTLS(upstream(t, `{`+hboneCommon+`}`))).Config(ConnectionOptions{})
+		srv1, cli1, srvErr, _ := handshake(t, server.Config(), client)
+		wantError(t, srvErr, "")
+
+		first := serialOf(store)
+		start := time.Now()
+		// The token is replaced as the kubelet does it; the next call has to carry the new one.
+		writeFile(t, []byte("token-2"), root, tokenFile)
+		ca.set(func() { ca.token = "token-2" })
+		eventually(t, "rotation", func() bool { return serialOf(store) != first })
+		if d := time.Since(start); d > 2800*time.Millisecond { // before the end of life
+			t.Errorf("rotated after %v; half of a life of 3 s is due", d)
+		}
+		eventually(t, "second rotation, past the end of the first certificate", func() bool { return time.Since(start) > 3100*time.Millisecond })
+		if _, err := srv1.Write([]byte("y")); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := cli1.Read(make([]byte, 1)); err != nil {
+			t.Errorf("connection broke: %v", err)
+		}
+		_, _, srvErr, cliErr := handshake(t, server.Config(), client)
+		wantError(t, srvErr, "")
+		wantError(t, cliErr, "")
+		for _, f := range []string{keyFile, certChainFile, rootCertFile} {
+			st, err := os.Stat(filepath.Join(root, "out", f))
+			if err != nil || st.Mode().Perm() != 0o600 {
+				t.Errorf("OUTPUT_CERTS %s: %v", f, err)
+			}
+		}
+		if exp, ok := store.Status(WorkloadCertificate).Expiry(); !ok || time.Until(exp) > 3*time.Second {
+			t.Errorf("expiry %v %v", exp, ok)
+		}
+	})
 }
 
 func TestCSRRetriesQuicklyThenSlowly(t *testing.T) {
 	t.Parallel()
-	ca, cfg := startCA(t, time.Hour)
+	ca, cfg := startCA(t)
 	ca.fail = []error{status.Error(codes.Unavailable, "starting"), status.Error(codes.Internal, "again")}
 	var seen []error
 	var mu sync.Mutex
@@ -237,24 +239,26 @@ func TestCSRRetriesQuicklyThenSlowly(t *testing.T) {
 }
 
 func TestCSRKeepsTryingAndKeepsTheOldCertificate(t *testing.T) {
-	t.Parallel()
-	ca, cfg := startCA(t, 2*time.Second)
-	ca.fail = []error{status.Error(codes.Unauthenticated, "no")} // not retriable: the outer loop
-	store := runSource(t, cfg)
-	eventually(t, "certificate", func() bool { return store.Ready(WorkloadCertificate) })
-	first := serialOf(store)
-	ca.set(func() { ca.token = "changed" })
-	n := ca.calls()
-	eventually(t, "refused renewals", func() bool { return ca.calls() > n+1 })
-	if serialOf(store) != first || !store.Ready(WorkloadCertificate) {
-		t.Error("a failed renewal lost the old certificate")
-	}
-	ca.set(func() { ca.token = "token-1" })
-	eventually(t, "renewal after the CA came back", func() bool { return serialOf(store) != first })
+	simulate(t, func(t *testing.T, s *simulation) {
+		ca := s.ca
+		ca.ttl = 2 * time.Second
+		ca.fail = []error{status.Error(codes.Unauthenticated, "no")} // not retriable: the outer loop
+		store := keepRunning(t, s.source, s.store)
+		eventually(t, "certificate", func() bool { return store.Ready(WorkloadCertificate) })
+		first := serialOf(store)
+		ca.set(func() { ca.token = "changed" })
+		n := ca.calls()
+		eventually(t, "refused renewals", func() bool { return ca.calls() > n+1 })
+		if serialOf(store) != first || !store.Ready(WorkloadCertificate) {
+			t.Error("a failed renewal lost the old certificate")
+		}
+		ca.set(func() { ca.token = "token-1" })
+		eventually(t, "renewal after the CA came back", func() bool { return serialOf(store) != first })
+	})
 }
 
 func TestCSRRefusesBadAnswers(t *testing.T) {
-	ca, cfg := startCA(t, time.Hour)
+	ca, cfg := startCA(t)
 	src := must(newCSRSource(withDefaults(cfg)))
 	store := NewStore(StoreOptions{Root: cfg.Root})
 	defer store.Close()
@@ -283,7 +287,7 @@ func TestCSRRefusesBadAnswers(t *testing.T) {
 // The revocation lists that istiod distributes are in force wherever the certificate comes from, also those that come later.
 func TestRevocationListsOfTheMesh(t *testing.T) {
 	t.Parallel()
-	ca, fromCA := startCA(t, time.Hour)
+	ca, fromCA := startCA(t)
 	fromFiles := SourceConfig{Root: t.TempDir(), FileMounted: true}
 	chain, key := ca.ca.issue(t, leaf{uris: []string{waypointID}})
 	for name, content := range map[string][]byte{certChainFile: chain, keyFile: key, rootCertFile: ca.ca.pem} {
@@ -313,7 +317,7 @@ func withDefaults(c SourceConfig) SourceConfig {
 
 func TestCSRVerifiesTheCA(t *testing.T) {
 	t.Parallel()
-	ca, cfg := startCA(t, time.Hour)
+	ca, cfg := startCA(t)
 	store := NewStore(StoreOptions{Root: cfg.Root})
 	defer store.Close()
 	impostor := newTestCA(t, "impostor", nil)

@@ -48,7 +48,7 @@ func simulate(t *testing.T, test func(*testing.T, *simulation)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		ln, options := inMemory()
-		ca, cfg := startCAOn(t, time.Hour, ln)
+		ca, cfg := startCAOn(t, ln)
 		s := &simulation{ca: ca}
 		cfg.Log, cfg.CSR.Address = s.log.logger(), "localhost:15012"
 		cfg.CSR.Observe = func(latency time.Duration, err error) {
@@ -283,7 +283,7 @@ func TestRequestsThatAreNotSent(t *testing.T) {
 
 // The token may be in another file than Istio's.
 func TestTokenFile(t *testing.T) {
-	ca, cfg := startCA(t, time.Hour)
+	ca, cfg := startCA(t)
 	ca.set(func() { ca.token = "another" })
 	cfg.CSR.TokenFile = "token"
 	writeFile(t, []byte("another"), cfg.Root, "token")
