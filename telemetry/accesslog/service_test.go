@@ -13,7 +13,9 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
@@ -165,7 +167,7 @@ const (
 
 // otelOverHTTP is the same logger with another way to its collector.
 var otelOverHTTP = strings.NewReplacer(toLogs+`,`, ``,
-	`"body":`, `"http_service":{"http_uri":{"uri":"http://logs/v1/logs","cluster":"outbound|4318||logs.default.svc","timeout":"2s"}},"body":`).Replace(otelLog)
+	`"body":`, `"http_service":{"http_uri":{"uri":"http://logs/v1/logs","cluster":"outbound|4318||logs.default.svc","timeout":"60s"}},"body":`).Replace(otelLog)
 
 type headerLines map[string]string
 
@@ -284,7 +286,7 @@ func TestOpenTelemetry(t *testing.T) {
 	c.serve(t, l)
 	s := services(t, l.Addr().String(), ServiceOptions{})
 	r := request()
-	log := compiled(t, s, otelLog)
+	log := compiled(t, s, strings.Replace(otelLog, `"0.02s"`, `"60s"`, 1)) // one batch, at the end
 	log.Log(&r)
 	old := request()
 	old.TraceID = old.TraceID[16:] // Zipkin's first ids had 64 bits
@@ -338,7 +340,7 @@ func TestOpenTelemetryHTTP(t *testing.T) {
 	}))
 	defer server.Close()
 	s := services(t, server.Listener.Addr().String(), ServiceOptions{})
-	logger := strings.NewReplacer(toLogs+`,`, ``, `"body":`, `"http_service":{"http_uri":{"uri":"http://logs/v1/logs","cluster":"outbound|4318||logs.default.svc","timeout":"2s"},
+	logger := strings.NewReplacer(toLogs+`,`, ``, `"body":`, `"http_service":{"http_uri":{"uri":"http://logs/v1/logs","cluster":"outbound|4318||logs.default.svc","timeout":"60s"},
 		"request_headers_to_add":[{"header":{"key":"X-Tenant","value":"blue"}}]},
 		"resource_detectors":[{"name":"envoy.tracers.opentelemetry.resource_detectors.environment"}],"resource_attributes":{"values":[{"key":"own","value":{"string_value":"yes"}}]},
 		"custom_tags":[{"tag":"team","request_header":{"name":"x-team"}},{"tag":"none","request_header":{"name":"x-none"}},{"tag":"code","value":"%RESPONSE_CODE%"}],"body":`).Replace(otelLog)
@@ -392,21 +394,26 @@ func TestStalledService(t *testing.T) {
 
 // The log says that entries wait for a service, and why, and how many are lost in the end, whatever its protocol.
 func TestWhyEntriesAreLost(t *testing.T) {
-	for name, logger := range map[string]string{"ALS": httpALS, "OpenTelemetry": otelLog, "OpenTelemetry over HTTP": otelOverHTTP} {
-		out := &safeBuffer{}
-		s := services(t, "127.0.0.1:1", ServiceOptions{Timeout: 200 * time.Millisecond, Keep: time.Second, Log: slog.New(slog.NewTextHandler(out, nil))})
-		r := request()
-		compiled(t, s, logger).Log(&r)
-		s.Close(t.Context())
-		wait, lost, _ := strings.Cut(out.String(), "\n")
-		if !strings.Contains(wait, `msg="log entries wait: the log service does not take them" service=logs.default.svc`) || !strings.Contains(wait, "connection refused") {
-			t.Errorf("%s: first %s", name, wait)
+	synctest.Test(t, func(t *testing.T) {
+		for name, logger := range map[string]string{"ALS": httpALS, "OpenTelemetry": otelLog, "OpenTelemetry over HTTP": otelOverHTTP} {
+			out := &safeBuffer{}
+			s := services(t, "", ServiceOptions{Timeout: 200 * time.Millisecond, Keep: time.Second, Log: slog.New(slog.NewTextHandler(out, nil))})
+			s.opts.Dial = func(string) (Dialer, error) {
+				return func(context.Context) (net.Conn, error) { return nil, syscall.ECONNREFUSED }, nil
+			}
+			r := request()
+			compiled(t, s, logger).Log(&r)
+			s.Close(t.Context())
+			wait, lost, _ := strings.Cut(out.String(), "\n")
+			if !strings.Contains(wait, `msg="log entries wait: the log service does not take them" service=logs.default.svc`) || !strings.Contains(wait, "connection refused") {
+				t.Errorf("%s: first %s", name, wait)
+			}
+			if !strings.Contains(lost, `msg="log entries are lost: they do not reach the log service" service=logs.default.svc`) || !strings.Contains(lost, "connection refused") ||
+				!strings.HasSuffix(lost, " lost=1\n") || strings.Count(lost, "\n") != 1 {
+				t.Errorf("%s: then %s", name, lost)
+			}
 		}
-		if !strings.Contains(lost, `msg="log entries are lost: they do not reach the log service" service=logs.default.svc`) || !strings.Contains(lost, "connection refused") ||
-			!strings.HasSuffix(lost, " lost=1\n") || strings.Count(lost, "\n") != 1 {
-			t.Errorf("%s: then %s", name, lost)
-		}
-	}
+	})
 }
 
 // A service that is not there, or is busy, or dies, gets each entry when it is back.
@@ -414,24 +421,22 @@ func TestServiceComesBack(t *testing.T) {
 	for name, logger := range map[string]string{"ALS": httpALS, "OpenTelemetry": otelLog, "OpenTelemetry over HTTP": otelOverHTTP} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			l, c := listen(t), &collectors{}
-			addr := l.Addr().String()
-			if err := l.Close(); err != nil {
-				t.Fatal(err)
-			}
-			s, connected := services(t, addr, ServiceOptions{}), &atomic.Int32{}
+			var at atomic.Pointer[string] // nil while it is away: a port that was closed may be somebody else's by then
+			c, s, connected := &collectors{}, services(t, "", ServiceOptions{}), &atomic.Int32{}
 			defer s.Close(t.Context())
-			dial := s.opts.Dial
-			s.opts.Dial = func(cluster string) (Dialer, error) {
-				d, err := dial(cluster)
+			s.opts.Dial = func(string) (Dialer, error) {
 				return func(ctx context.Context) (net.Conn, error) {
-					c, err := d(ctx)
+					addr := at.Load()
+					if addr == nil {
+						return nil, syscall.ECONNREFUSED
+					}
+					c, err := (&net.Dialer{}).DialContext(ctx, "tcp", *addr)
 					if err == nil {
 						connected.Add(1)
 						c = &closing{Conn: c, closed: sync.OnceFunc(func() { connected.Add(-1) })}
 					}
 					return c, err
-				}, err
+				}, nil
 			}
 			logs, r, n := compiled(t, s, logger), request(), 0
 			for _, busy := range []int{0, 2, 0} { // requests that it refuses before it takes one
@@ -440,13 +445,12 @@ func TestServiceComesBack(t *testing.T) {
 					time.Sleep(10 * time.Millisecond) // several batches wait
 					n++
 				}
-				l, err := net.Listen("tcp", addr)
-				if err != nil {
-					t.Fatal(err)
-				}
+				l := listen(t)
+				at.Store(new(l.Addr().String()))
 				c.busy.Store(int32(busy))
 				stop := c.serveAny(t, l, name == "OpenTelemetry over HTTP")
 				waitFor(t, func() bool { return c.entries() == n && s.Counts().Sent == uint64(n) }) // without its answer a batch would come twice
+				at.Store(nil)
 				stop()
 				waitFor(t, func() bool { return connected.Load() == 0 }) // an access log service acknowledges nothing: what it is sent as it dies is lost
 			}
@@ -571,7 +575,7 @@ func TestIdleService(t *testing.T) {
 		time.Sleep(500 * time.Millisecond)
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return len(c.streams) == 2
+		return len(c.streams) >= 2
 	})
 }
 

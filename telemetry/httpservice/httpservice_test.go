@@ -8,7 +8,9 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -29,7 +31,7 @@ func to(addr string) Options {
 
 func service(uri string) *corev3.HttpService {
 	return &corev3.HttpService{
-		HttpUri:             &corev3.HttpUri{Uri: uri, HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "outbound|4318||otel.obs.svc.cluster.local"}, Timeout: durationpb.New(time.Second)},
+		HttpUri:             &corev3.HttpUri{Uri: uri, HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "outbound|4318||otel.obs.svc.cluster.local"}, Timeout: durationpb.New(time.Minute)},
 		RequestHeadersToAdd: []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "X-Token", Value: "%ENVIRONMENT(TOKEN)%"}}},
 	}
 }
@@ -94,16 +96,21 @@ func TestGivesUp(t *testing.T) {
 		}
 	})
 	t.Run("gone", func(t *testing.T) {
-		t.Parallel()
-		client, err := New(service("/x"), to("127.0.0.1:1"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-		defer cancel()
-		if err := client.Post(ctx, "text/plain", nil); err == nil || !strings.Contains(err.Error(), "refused") {
-			t.Errorf("error %v", err)
-		}
+		synctest.Test(t, func(t *testing.T) {
+			o := to("")
+			o.Dial = func(string) (Dialer, error) {
+				return func(context.Context) (net.Conn, error) { return nil, syscall.ECONNREFUSED }, nil
+			}
+			client, err := New(service("/x"), o)
+			if err != nil {
+				t.Fatal(err)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+			defer cancel()
+			if err := client.Post(ctx, "text/plain", nil); err == nil || !strings.Contains(err.Error(), "refused") {
+				t.Errorf("error %v", err)
+			}
+		})
 	})
 }
 
