@@ -1,6 +1,7 @@
 package policyfile_test
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"os"
@@ -69,8 +70,9 @@ func ExampleOptions_Watch() {
 		return
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	save := func(text string) {
-		if err := os.WriteFile(filepath.Join(dir, "cart.yaml"), []byte(text), 0o600); err != nil {
+	save := func(text string) { // by a rename, so that the file is never seen empty
+		draft := filepath.Join(dir, "cart.draft")
+		if err := errors.Join(os.WriteFile(draft, []byte(text), 0o600), os.Rename(draft, filepath.Join(dir, "cart.yaml"))); err != nil {
 			fmt.Println(err)
 		}
 	}

@@ -61,10 +61,18 @@ func TestWait(t *testing.T) {
 	if err := wait(ctx, s.Client(), s.URL, time.Millisecond); err != nil {
 		t.Error(err)
 	}
-	asked.Store(-1 << 30)
-	short, cancel := context.WithTimeout(context.Background(), 50*time.Millisecond)
-	defer cancel()
-	if err := wait(short, s.Client(), s.URL, time.Millisecond); err == nil || !strings.Contains(err.Error(), "503") {
+	short, over := context.WithCancel(t.Context())
+	defer over()
+	asked.Store(0)
+	never := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if asked.Add(1) == 3 { // the time is up while an answer is waited for
+			over()
+			<-r.Context().Done()
+		}
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}))
+	defer never.Close()
+	if err := wait(short, never.Client(), never.URL, time.Millisecond); err == nil || !strings.Contains(err.Error(), "503") {
 		t.Errorf("never ready: %v", err)
 	}
 }

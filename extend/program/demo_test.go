@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"net/http"
 	"os"
@@ -142,9 +143,10 @@ func TestDemoReload(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	write := func(text string) {
+	draft := filepath.Join(t.TempDir(), "draft")
+	write := func(text string) { // by a rename, so that the file is never seen empty
 		t.Helper()
-		if err := os.WriteFile(policy, []byte(text), 0o600); err != nil {
+		if err := errors.Join(os.WriteFile(draft, []byte(text), 0o600), os.Rename(draft, policy)); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -6,7 +6,10 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -49,24 +52,25 @@ func TestTop(t *testing.T) {
 	}
 	in, adminURL := after("way in   "), strings.TrimSuffix(after("admin    "), "/config_dump")
 
-	traffic, stop := context.WithCancel(ctx)
-	idle := make(chan struct{})
-	go func() {
-		defer close(idle)
-		for traffic.Err() == nil {
-			for _, method := range []string{http.MethodGet, http.MethodPost} {
-				if req, err := http.NewRequestWithContext(traffic, method, in+"/hello", http.NoBody); err == nil {
-					if resp, err := http.DefaultClient.Do(req); err == nil {
-						_ = resp.Body.Close()
-					}
+	// Each look at the admin port comes after some requests, so that no window is empty.
+	target, err := url.Parse(adminURL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	front := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(look *httputil.ProxyRequest) {
+		for _, method := range slices.Repeat([]string{http.MethodGet, http.MethodPost}, 10) {
+			if req, err := http.NewRequestWithContext(ctx, method, in+"/hello", http.NoBody); err == nil {
+				if resp, err := http.DefaultClient.Do(req); err == nil {
+					_ = resp.Body.Close()
 				}
 			}
 		}
-	}()
-	defer func() { stop(); <-idle }()
+		look.SetURL(target)
+	}})
+	defer front.Close()
 
 	var w top.Window
-	if err := json.Unmarshal([]byte(runTop(ctx, t, &output{}, "--admin", adminURL, "--once", "--json", "--interval", "500ms")), &w); err != nil {
+	if err := json.Unmarshal([]byte(runTop(ctx, t, &output{}, "--admin", front.URL, "--once", "--json", "--interval", "500ms")), &w); err != nil {
 		t.Fatal(err)
 	}
 	if len(w.Routes) != 1 || w.Seconds < 0.4 {
@@ -90,7 +94,7 @@ func TestTop(t *testing.T) {
 		}
 		end()
 	}()
-	text := runTop(live, t, tables, "--admin", adminURL, "--interval", "250ms")
+	text := runTop(live, t, tables, "--admin", front.URL, "--interval", "250ms")
 	want := regexp.MustCompile(`(?s)^waypoint\S* +\d\d:\d\d:\d\d  requests \S+/s  errors 0 %  denied \S+/s\n\n` +
 		` *REQ/S  ERRORS  DENIED/S +P50 +P99 +ROUTE\n *\S+ +0 % +\S+ +\S+ ms +\S+ ms +helloworld\.\S+ \S+\n\n` +
 		` *DECISIONS/S +SINCE START +POLICY\n *\S+ +\d+ +denied: no ALLOW policy matched\n *\S+ +\d+ +allowed by ALLOW default/allow-get\n`)
@@ -101,14 +105,18 @@ func TestTop(t *testing.T) {
 
 // In a long window the waypoint is looked at meanwhile, or it would stop counting.
 func TestTopStays(t *testing.T) {
+	ctx, enough := context.WithTimeout(t.Context(), time.Minute)
+	defer enough()
 	var looks atomic.Int32
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		looks.Add(1)
+		if looks.Add(1) == 4 {
+			enough()
+		}
 		_, _ = w.Write([]byte("{}")) // to memory
 	}))
 	defer s.Close()
-	o := topOptions{url: s.URL, interval: time.Second, once: true, stay: 50 * time.Millisecond}
-	if err := o.run(t.Context(), io.Discard); err != nil {
+	o := topOptions{url: s.URL, interval: time.Hour, once: true, stay: 50 * time.Millisecond}
+	if err := o.run(ctx, io.Discard); err != nil {
 		t.Fatal(err)
 	}
 	if n := looks.Load(); n < 4 {
