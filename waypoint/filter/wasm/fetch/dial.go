@@ -28,20 +28,23 @@ func forbidden(a netip.Addr) bool {
 	return slices.Contains(metadata[:], a) || a.IsLinkLocalUnicast() || a.IsLinkLocalMulticast()
 }
 
-// dialer dials whatever is not forbidden. The address is looked at after names have been resolved, just before the connection is made.
-func dialer(insecure bool) *http.Transport {
-	d := &net.Dialer{Timeout: 30 * time.Second, Control: func(_, address string, _ syscall.RawConn) error {
-		to, err := netip.ParseAddrPort(address)
-		if err != nil {
-			return err
-		}
-		if forbidden(to.Addr()) {
-			return &forbiddenError{to.Addr()}
-		}
-		return nil
-	}}
+// admit refuses what is forbidden. It sees an address after names have been resolved, just before the connection is made.
+func (f *Fetcher) admit(_, address string, _ syscall.RawConn) error {
+	to, err := netip.ParseAddrPort(address)
+	if err != nil {
+		return err
+	}
+	if forbidden(to.Addr()) || to == f.barred {
+		return &forbiddenError{to.Addr()}
+	}
+	return nil
+}
+
+// transport is for the server of a module, and for those that it sends on to.
+func (f *Fetcher) transport(host string) *http.Transport {
+	d := &net.Dialer{Timeout: 30 * time.Second, Control: f.admit}
 	return &http.Transport{
 		Proxy: http.ProxyFromEnvironment, DialContext: d.DialContext, TLSHandshakeTimeout: 10 * time.Second, ForceAttemptHTTP2: true,
-		TLSClientConfig: &tls.Config{InsecureSkipVerify: insecure}, //nolint:gosec // only for hosts that the operator has named
+		TLSClientConfig: &tls.Config{InsecureSkipVerify: f.insecure(host)}, //nolint:gosec // only for hosts that the operator has named
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
@@ -46,6 +47,9 @@ type Fetcher struct {
 	Insecure []string
 	// Pause is before the second try; 0: half a second.
 	Pause time.Duration
+
+	// barred is forbidden too. Tests have a server there, so that they need not aim at a real metadata service.
+	barred netip.AddrPort
 }
 
 // Module returns the module's bytes. Errors say what went wrong, and have no secret in them.
@@ -66,7 +70,7 @@ func (f *Fetcher) Module(ctx context.Context, s Source) ([]byte, error) {
 		s.Timeout = 30 * time.Second
 	}
 	pause := cmp.Or(f.Pause, 500*time.Millisecond)
-	client := &http.Client{Transport: dialer(f.insecure(u.Host))}
+	client := &http.Client{Transport: f.transport(u.Host)}
 	defer client.CloseIdleConnections()
 	for try := 1; ; try++ {
 		one, cancel := context.WithTimeout(ctx, s.Timeout)

@@ -71,8 +71,6 @@ func TestFiles(t *testing.T) {
 			_, _ = w.Write(module)
 		case "/page":
 			_, _ = io.WriteString(w, "<html>")
-		case "/away":
-			http.Redirect(w, r, "http://169.254.169.254/latest/meta-data", http.StatusFound)
 		case "/down":
 			w.WriteHeader(http.StatusBadGateway)
 		default:
@@ -86,7 +84,7 @@ func TestFiles(t *testing.T) {
 		asked     int
 	}{
 		"/plain": {hex.EncodeToString(sum[:]), "", 1}, "/packed": {strings.ToUpper(hex.EncodeToString(sum[:])), "", 1}, "/later": {"", "", 3},
-		"/page": {"", "no WebAssembly", 1}, "/away": {"", "169.254.169.254 is not dialled", 1}, "/down": {"", "status 502", Tries}, "/gone": {"", "status 404", 1},
+		"/page": {"", "no WebAssembly", 1}, "/down": {"", "status 502", Tries}, "/gone": {"", "status 404", 1},
 		"/plain#": {"00", "should be 00", 1},
 	} {
 		asked = 0
@@ -108,10 +106,6 @@ func TestImages(t *testing.T) {
 		if u, p, _ := r.BasicAuth(); strings.Contains(r.URL.Path, "private") && (u != user || p != password) || r.URL.Path == "/v2/" && u == "" {
 			w.Header().Set("WWW-Authenticate", "Basic")
 			w.WriteHeader(http.StatusUnauthorized)
-			return
-		}
-		if strings.Contains(r.URL.Path, "away/manifests") {
-			http.Redirect(w, r, "http://[fe80::1]/v2/", http.StatusFound)
 			return
 		}
 		ours.ServeHTTP(w, r)
@@ -145,7 +139,7 @@ func TestImages(t *testing.T) {
 	for image, c := range map[string]struct{ secret, sha, want string }{
 		"docker:1": {secret, docker, ""}, "docker@sha256:" + docker: {secret, "", ""}, "oci:1": {secret, "", ""}, "artifact:1": {secret, "", ""}, "private:1": {secret, "", ""},
 		"private:1?": {"", "", "status 401"}, "docker:1?": {secret, "00", "should be 00"}, "empty:1": {secret, "", "no file plugin.wasm"}, "none:1": {secret, "", "status 404"},
-		"away:1": {secret, "", "fe80::1"}, "oci:1?": {"{", "", "pull secret"},
+		"oci:1?": {"{", "", "pull secret"},
 	} {
 		got, err := get(Source{URL: "oci://" + host + "/" + image, SHA256: c.sha, PullSecret: c.secret})
 		if c.want == "" && (err != nil || !bytes.Equal(got, module)) || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
