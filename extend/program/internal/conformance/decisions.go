@@ -75,8 +75,27 @@ func asked(r *Request) string {
 	return connection(r.Query.Identity(), parts[2]+"."+parts[1], r.Query.Port)
 }
 
-// settled is how long after the last answer the waypoint may take to tell of it.
-const settled = 500 * time.Millisecond
+// settled is how long after the last answer the waypoint may take to tell of it: a busy one is late, and of some requests it never tells.
+const settled = 3 * time.Second
+
+// await returns when the waypoint has told of each request whose result may change by that, or has had its time.
+func (d *Decisions) await(results []Result) {
+	end := time.Now().Add(settled)
+	for i := range results {
+		if r := &results[i]; r.Outcome == NotTried && r.reset || r.Outcome == Agrees && r.Decides != "" {
+			for d.told(&r.Request) == nil && time.Now().Before(end) {
+				time.Sleep(10 * time.Millisecond)
+			}
+		}
+	}
+}
+
+// told is what the waypoint has said of a request; nil: nothing.
+func (d *Decisions) told(r *Request) *tap.Request {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.by[asked(r)]
+}
 
 // Compare finds the results where another policy decided than has to, and settles those of connections that were reset, if policy has refused them. What the waypoint has not told, since it tells of 100 requests a second at most, is left as
 // it is.
@@ -84,12 +103,10 @@ func (d *Decisions) Compare(results []Result) {
 	if d == nil {
 		return
 	}
-	time.Sleep(settled)
-	d.mu.Lock()
-	defer d.mu.Unlock()
+	d.await(results)
 	for i := range results {
 		r := &results[i]
-		told := d.by[asked(&r.Request)]
+		told := d.told(&r.Request)
 		if told != nil && r.Outcome == NotTried && r.reset && told.Verdict == "denied" {
 			r.judgeReset()
 		}
