@@ -16,8 +16,6 @@ func Run(ctx context.Context, o Options) error {
 		return err
 	}
 	defer s.Close()
-	s.greet(o.Out)
-	s.say(append(notes, s.mesh.Load().LeftOut...))
 	changed := make(chan struct{}, 1)
 	if o.Dir != "" {
 		stop, err := watch(o.Dir, changed)
@@ -27,6 +25,8 @@ func Run(ctx context.Context, o Options) error {
 		defer stop()
 	}
 	seen := s.lines.watch()
+	s.greet(o.Out) // only now: a script may act on it at once
+	s.say(append(notes, s.mesh.Load().LeftOut...))
 	for {
 		select {
 		case <-ctx.Done():
