@@ -78,13 +78,21 @@ func (a *agent) StreamSecrets(stream secretv3.SecretDiscoveryService_StreamSecre
 		}
 	}()
 	var last *discoveryv3.DiscoveryRequest
+	var open []string // nonces of answers that the client has not spoken of yet
 	nonce, sent := "", ""
+	secrets, version, changed := a.state()
 	for {
-		secrets, version, changed := a.state()
 		select {
 		case r := <-requests:
-			if nonce != "" && r.GetResponseNonce() != nonce {
-				a.complain("nonce %q, want %q", r.GetResponseNonce(), nonce)
+			want := nonce
+			if len(open) > 0 {
+				want, open = open[0], open[1:]
+			}
+			if r.GetResponseNonce() != want && nonce != "" {
+				a.complain("nonce %q, want %q", r.GetResponseNonce(), want)
+				continue
+			}
+			if want != nonce { // a newer answer has crossed it
 				continue
 			}
 			if nonce == "" && r.GetNode().GetId() == "" {
@@ -100,10 +108,9 @@ func (a *agent) StreamSecrets(stream secretv3.SecretDiscoveryService_StreamSecre
 				continue
 			}
 		case <-changed:
-			if last == nil {
+			if secrets, version, changed = a.state(); last == nil {
 				continue
 			}
-			secrets, version, _ = a.state()
 		case <-over:
 			return nil
 		}
@@ -118,6 +125,7 @@ func (a *agent) StreamSecrets(stream secretv3.SecretDiscoveryService_StreamSecre
 			return err
 		}
 		nonce, sent = answer.GetNonce(), version
+		open = append(open, nonce)
 	}
 }
 
