@@ -9,9 +9,11 @@ import (
 	"log"
 	"net"
 	"net/http"
+	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"testing"
 	"time"
 
@@ -56,6 +58,9 @@ spec:
 func (s *scenario) runsPlugins(ctx context.Context, t *testing.T) {
 	image := s.publishesPlugin(t)
 	s.applyForNow(ctx, t, bookinfo)
+	// A request that a ztunnel sends before the waypoint is ready for it would be tried again here, and stand in the access log as an error.
+	s.waitServed(ctx, t, "productpage")
+	s.waitServed(ctx, t, "reviews")
 	from, err := s.Led(ctx, namespace, s.client)
 	if err != nil {
 		t.Fatal(err)
@@ -99,6 +104,7 @@ func (s *scenario) runsPlugins(ctx context.Context, t *testing.T) {
 	run("kubectl annotate gateway " + its + " sidecar.istio.io/proxyImage=" + WaypointImage)
 	s.waitReady(ctx, t, "gateway.networking.k8s.io/gateway-name="+its, 1)
 	run("kubectl label service reviews istio.io/use-waypoint=" + its)
+	s.waitLed(ctx, t, "reviews", its) // and likewise one that it sends to the waypoint that the Service has left
 	s.applyForNow(ctx, t, basicAuth("basic-auth-for-service", its, image, "/reviews", one))
 	answers("reviews", "/reviews/1", "", http.StatusUnauthorized)
 	answers("reviews", "/reviews/1", one, http.StatusOK)
@@ -107,6 +113,38 @@ func (s *scenario) runsPlugins(ctx context.Context, t *testing.T) {
 	run("kubectl delete wasmplugin basic-auth-at-waypoint basic-auth-for-service")
 	answers("productpage", "/productpage", "", http.StatusOK)
 	answers("reviews", "/reviews/1", "", http.StatusOK)
+}
+
+// waitServed waits until the namespace's waypoint has a chain and endpoints for a Service of bookinfo.
+func (s *scenario) waitServed(ctx context.Context, t *testing.T, service string) {
+	t.Helper()
+	pod := s.waitReady(ctx, t, waypointPods, 1)[0].Name
+	cluster := regexp.QuoteMeta("inbound-vip|9080|http|" + service + "." + namespace + ".svc.cluster.local")
+	for path, want := range map[string]string{"config_dump?resource=dynamic_listeners": cluster, "clusters": cluster + "::.*::health_flags::healthy"} {
+		eventually(t, time.Minute, func() error {
+			out, err := s.Exec(ctx, namespace, pod, "pilot-agent", "request", "GET", path)
+			if err == nil && !regexp.MustCompile(want).MatchString(out) {
+				err = fmt.Errorf("%s has no %s", path, want)
+			}
+			return err
+		})
+	}
+}
+
+// waitLed waits until istiod has told ztunnels to send what is for a Service of bookinfo to that waypoint.
+func (s *scenario) waitLed(ctx context.Context, t *testing.T, service, gateway string) {
+	t.Helper()
+	vip, err := s.VIP(ctx, namespace, service, 9080)
+	if err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, time.Minute, func() error {
+		hop, err := s.directory.Route(netip.MustParseAddrPort(vip))
+		if err == nil && hop.Peer != SPIFFE(namespace, gateway) {
+			err = fmt.Errorf("%s is led to %s", service, hop.Peer)
+		}
+		return err
+	})
 }
 
 // publishesPlugin makes the plugin and a registry that has it, and returns the image's name.
