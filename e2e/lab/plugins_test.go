@@ -58,7 +58,7 @@ spec:
 func (s *scenario) runsPlugins(ctx context.Context, t *testing.T) {
 	image := s.publishesPlugin(t)
 	s.applyForNow(ctx, t, bookinfo)
-	// A request that a ztunnel sends before the waypoint is ready for it would be tried again here, and stand in the access log as an error.
+	// A ztunnel may learn of a new Service before the waypoint does. A request would then be logged as an error, and a later step reads the logs.
 	s.waitServed(ctx, t, "productpage")
 	s.waitServed(ctx, t, "reviews")
 	from, err := s.Led(ctx, namespace, s.client)
@@ -104,7 +104,7 @@ func (s *scenario) runsPlugins(ctx context.Context, t *testing.T) {
 	run("kubectl annotate gateway " + its + " sidecar.istio.io/proxyImage=" + WaypointImage)
 	s.waitReady(ctx, t, "gateway.networking.k8s.io/gateway-name="+its, 1)
 	run("kubectl label service reviews istio.io/use-waypoint=" + its)
-	s.waitLed(ctx, t, "reviews", its) // and likewise one that it sends to the waypoint that the Service has left
+	s.waitLed(ctx, t, "reviews", its) // until then requests go to the former waypoint, which logs them as errors
 	s.applyForNow(ctx, t, basicAuth("basic-auth-for-service", its, image, "/reviews", one))
 	answers("reviews", "/reviews/1", "", http.StatusUnauthorized)
 	answers("reviews", "/reviews/1", one, http.StatusOK)

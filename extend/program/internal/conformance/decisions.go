@@ -97,8 +97,8 @@ func (d *Decisions) told(r *Request) *tap.Request {
 	return d.by[asked(r)]
 }
 
-// Compare finds the results where another policy decided than has to, and settles those of connections that were reset, if policy has refused them. What the waypoint has not told, since it tells of 100 requests a second at most, is left as
-// it is.
+// Compare corrects results by what the waypoint has told. A request differs if the wrong policy decided it. A connection that was reset counts as refused if policy
+// denied it. Compare waits up to three seconds for the waypoint, which tells of 100 requests a second at most; the other results stay as they are.
 func (d *Decisions) Compare(results []Result) {
 	if d == nil {
 		return
