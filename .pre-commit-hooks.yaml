@@ -1,4 +1,4 @@
-# For https://pre-commit.com: docs/authz-review.md says how a repository uses them.
+# For https://pre-commit.com: docs/guides/review-policies-in-ci.md says how a repository uses them.
 - id: waypoint-authz-lint
   name: lint Istio's policies
   description: finds mistakes in AuthorizationPolicy and RequestAuthentication objects

@@ -113,18 +113,18 @@ SUITE = cd e2e/gatewayapi && go test -tags $(TAG),lab -count=1 -v -timeout 20m -
 # One run of Istio's own tests of ambient mode, likewise.
 ISTIO = cd e2e/gatewayapi && go test -tags $(TAG),lab -count=1 -v -timeout 30m ./integration -args -proxy
 
-conformance: gateway-api istio-tests ## the official Gateway API suite and Istio's own tests in the lab: writes docs/gateway-api.md and the list in docs/conformance.md; needs root
+conformance: gateway-api istio-tests ## the official Gateway API suite and Istio's own tests in the lab: writes docs/reference/gateway-api-conformance.md and the list in docs/reference/istio-conformance.md; needs root
 
 gateway-api: ## the Gateway API suite alone
 	cd e2e/gatewayapi && go test ./...
 	rm -f $(REPORTS)/gowaypoint*.yaml
 	$(SUITE) gowaypoint
-	cd e2e/gatewayapi && go run ./summary -out ../../docs/gateway-api.md reports
+	cd e2e/gatewayapi && go run ./summary -out ../../docs/reference/gateway-api-conformance.md reports
 
 istio-tests: ## Istio's own tests of ambient mode alone
 	rm -f $(REPORTS)/istio-gowaypoint.yaml
 	$(ISTIO) gowaypoint -reports $(REPORTS)
-	cd e2e/gatewayapi && go run ./integration/table -page ../../docs/conformance.md reports
+	cd e2e/gatewayapi && go run ./integration/table -page ../../docs/reference/istio-conformance.md reports
 
 # What Envoy fails is part of the pages; a run without a report ends it.
 record: ## asks again what is recorded, since it changes with its version alone: older lines of Istio, and Envoy in the suites of `make conformance`; needs root, and pip for Envoy

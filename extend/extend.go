@@ -14,7 +14,7 @@
 //		}))
 //	}
 //
-// Package extend/program has the whole command line with these filters in it; extendtest runs one in a test. docs/extensions.md shows how an object of Kubernetes
+// Package extend/program has the whole command line with these filters in it; extendtest runs one in a test. docs/guides/extensions.md shows how an object of Kubernetes
 // chooses and configures them.
 //
 // [Middleware] takes what is written for net/http. [Filter] is cheaper, and sees heads only. Both know the client: see [Of].

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-// Image and chart go into a registry, here one of the test's own, with the command of docs/getting-started.md.
+// Image and chart go into a registry, here one of the test's own, with the command of docs/getting-started/kubernetes.md.
 func TestRegistry(t *testing.T) {
 	skopeo, registry, dir := tool(t, "skopeo", "skopeo"), tool(t, "docker-registry", "docker-registry"), t.TempDir()
 	l, err := net.Listen("tcp", "127.0.0.1:0")

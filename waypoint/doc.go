@@ -24,5 +24,5 @@
 //
 // Packages memory and descriptors decide who has to give way when there is too little of them.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package waypoint

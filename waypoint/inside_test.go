@@ -17,7 +17,7 @@ func TestPackagesSayThatTheyAreInside(t *testing.T) {
 		}
 		text, err := os.ReadFile(path)
 		dir := filepath.Dir(path)
-		says[dir] = says[dir] || strings.Contains(string(text), "docs/compatibility.md.\npackage ")
+		says[dir] = says[dir] || strings.Contains(string(text), "docs/reference/compatibility.md.\npackage ")
 		return err
 	})
 	if err != nil || len(says) < 30 {
@@ -25,7 +25,7 @@ func TestPackagesSayThatTheyAreInside(t *testing.T) {
 	}
 	for dir, does := range says {
 		if !does {
-			t.Errorf("the comment of package waypoint/%s does not point to docs/compatibility.md", dir)
+			t.Errorf("the comment of package waypoint/%s does not point to docs/reference/compatibility.md", dir)
 		}
 	}
 }

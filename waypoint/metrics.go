@@ -48,7 +48,7 @@ func (s *Server) figures() []figures.Figure {
 		figures.Counter("refused_requests_total", x.Refused.Load, "Requests answered 500 because the configuration cannot be honoured."),
 		figures.Counter("mirrored_requests_total", x.Mirrors.Load, "Copies of requests that were sent."),
 		figures.Counter("mirrored_requests_left_out_total", x.MirrorsLeftOut.Load, "Copies that were not sent: there is no such cluster, or the request asks for another protocol."),
-		{Name: "failures_total", Labels: []string{"cause"}, Type: counter, Help: "Requests and TCP sessions that failed, other than by policy, by the causes of docs/troubleshooting.md.",
+		{Name: "failures_total", Labels: []string{"cause"}, Type: counter, Help: "Requests and TCP sessions that failed, other than by policy, by the causes of docs/guides/troubleshooting.md.",
 			Values: func(show figures.Show) {
 				for cause, n := range out.failures.Counts() { // all of them: a rate needs to see the first one come
 					show(float64(n), failures.Cause(cause).String()) //nolint:gosec // less than NumCauses

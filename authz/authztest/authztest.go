@@ -14,7 +14,7 @@
 //	  expect: allow
 //	  by: shop/read
 //
-// docs/authz-test.md of this module explains its fields.
+// docs/guides/test-policies.md of this module explains its fields.
 package authztest
 
 import (

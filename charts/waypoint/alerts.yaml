@@ -1,4 +1,4 @@
-# Alerts about gowaypoint: the spec of the chart's PrometheusRule, and a file for rule_files of Prometheus. What each is about, and what to do: docs/operations.md.
+# Alerts about gowaypoint: the spec of the chart's PrometheusRule, and a file for rule_files of Prometheus. What each is about, and what to do: docs/guides/alerts.md.
 groups:
 - name: gowaypoint
   rules:

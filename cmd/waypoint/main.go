@@ -10,7 +10,7 @@
 //	waypoint apply              a waypoint for one service account; also status, canary and delete
 //	waypoint version            what this is
 //	waypoint demo               everything on one machine: control plane, client, destination (see README)
-//	waypoint authz …            what AuthorizationPolicy does with a request, from files (see docs/authz.md)
+//	waypoint authz …            what AuthorizationPolicy does with a request, from files (see docs/guides/check-policies.md)
 //
 // It behaves the same under the name pilot-agent, which the pod's template expects in the image. Package extend/program has the commands.
 package main

@@ -147,10 +147,10 @@ func compareOperators(t *testing.T, all []*fixture, lab *beside.Lab, ports map[*
 					continue
 				}
 				if (name == "tcp-authz-fails" || name == "tcp-unauthorized") && strings.HasPrefix(f.format, "%UPSTREAM_") {
-					continue // Envoy has dialled the endpoint by the time it refuses the client, and ours has not: docs/differences.md
+					continue // Envoy has dialled the endpoint by the time it refuses the client, and ours has not: docs/reference/envoy-differences.md
 				}
 				a, b = f.neutral(lab.Envoy, theirs, i, name, ports[lab.Envoy][name]), f.neutral(lab.Ours, ours, i, name, ports[lab.Ours][name])
-				if a != b && (forms[i].json || f.format != "%QUERY_PARAM(ctl)%") { // docs/differences.md: control characters
+				if a != b && (forms[i].json || f.format != "%QUERY_PARAM(ctl)%") { // docs/reference/envoy-differences.md: control characters
 					t.Errorf("%s of %s as %s: Envoy logs %s, we %s", f.format, name, forms[i].name, a, b)
 					break // the others are likely to differ in the same way
 				}

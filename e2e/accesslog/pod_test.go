@@ -106,7 +106,7 @@ func pod(s *beside.Side, c *beside.Conn) {
 		if _, err := io.Copy(io.Discard, r.Body); err == nil {
 			say("HTTP/1.1 200 OK\r\ncontent-length: 2\r\nconnection: close\r\n\r\nok")
 		}
-		return false // a kept connection that ends would be tried again (docs/differences.md), and which request meets it is chance
+		return false // a kept connection that ends would be tried again (docs/reference/envoy-differences.md), and which request meets it is chance
 	})
 }
 

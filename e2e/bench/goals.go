@@ -1,7 +1,7 @@
 package bench
 
 // Goals are what the data path is on its way to. The report shows them, and nothing fails while they are not reached: that the way does not lead
-// back is for [Targets] to see to. docs/performance.md says what holds each.
+// back is for [Targets] to see to. docs/contributing/performance.md says what holds each.
 func Goals() []Target {
 	return []Target{
 		cpuRatio("CPU per request, 2 × 50 closed", "2x50", 1.0/15),

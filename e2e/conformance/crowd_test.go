@@ -26,7 +26,7 @@ import (
 // crowdMost is the most anonymous memory that the proxy may have with GOMEMLIMIT=64MiB, whoever does what: the limit less a tenth.
 const crowdMost = 64 << 20 * 9 / 10
 
-// Each case of docs/memory.md's formula, driven beyond what a proxy with 64 MiB has room for by one client. The proxy keeps to its limit,
+// Each case of docs/concepts/memory.md's formula, driven beyond what a proxy with 64 MiB has room for by one client. The proxy keeps to its limit,
 // and another client, which has another address and another identity, notices nothing.
 func TestMemoryOfCrowds(t *testing.T) {
 	for i, of := range []struct {

@@ -9,6 +9,6 @@
 //   - Fairness: ten streams that stall, or flow, hold up nobody on the connections that they share (fairness_test.go).
 //   - Ends: a TCP session or a WebSocket ends with its last byte (sessions_test.go; -full: 50 of 100 MB). Client and pod are as strict as a
 //     ztunnel here and in the tests of fairness (package peer).
-//   - Memory: what a connection, an idle tunnel and a request take is what docs/memory.md says (footprint_test.go), and a process
+//   - Memory: what a connection, an idle tunnel and a request take is what docs/concepts/memory.md says (footprint_test.go), and a process
 //     with 64 MiB carries 9,900 tunnels, 24 long bodies, slow peers and a thousand half-sent requests at once (edge_test.go).
 package conformance

@@ -10,7 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// What docs/memory.md promises, in bytes: the measured values and a third more.
+// What docs/concepts/memory.md promises, in bytes: the measured values and a third more.
 const (
 	perConnection = 48 << 10 // an HBONE connection of a client
 	perIdleTunnel = 3 << 10  // that has had a request, and none for two seconds

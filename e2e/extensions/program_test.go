@@ -39,7 +39,7 @@ func TestProgram(t *testing.T) {
 	language := regexp.MustCompile(`(?m)^go .*\n`).FindString(read("go.mod"))
 	write("go.mod", "module example.com/reader\n"+language)
 	write("go.work", fmt.Sprintf("%suse .\nuse %q\n", language, root))
-	for _, f := range named.FindAllStringSubmatch(read("docs/extensions.md"), -1) {
+	for _, f := range named.FindAllStringSubmatch(read("docs/guides/extensions.md"), -1) {
 		write(f[1], f[2])
 	}
 	build := exec.Command("go", "build", "-o", "reader", ".")

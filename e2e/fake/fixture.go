@@ -59,7 +59,7 @@ import (
 //	closed          TCP: the connection ended, without a byte more
 //	reset=CODE      the request's stream was reset, HTTP/2
 //	no-tunnel=503   the CONNECT got that status
-//	envoy="recv="   the outcome that Envoy gives in the place of all others, for a reason that docs/differences.md has
+//	envoy="recv="   the outcome that Envoy gives in the place of all others, for a reason that docs/reference/envoy-differences.md has
 type fixture struct {
 	path     string
 	prose    string

@@ -196,7 +196,7 @@ func images() map[string]runner.Image {
 	agent := "/usr/local/bin/pilot-agent" // the name is part of the contract
 	return map[string]runner.Image{
 		HelloV1Image: hello("v1"), HelloV2Image: hello("v2"),
-		// The images of docs/getting-started.md.
+		// The images of docs/getting-started/kubernetes.md.
 		"mccutchen/go-httpbin:2.18.3": {Files: hello("").Files, Entrypoint: hello("").Entrypoint, Env: []string{"PORT=8080"}},
 		"curlimages/curl:8.17.0":      hello(""),
 		"gowaypoint/waypoint:0.1.0": {

@@ -71,7 +71,7 @@ func TestWaypoint(t *testing.T) {
 		{"a service account gets a waypoint of its own", s.givesAnAccountItsOwn},
 		{"no order of commands lets a forbidden request through", s.opensNoDoor},
 		{"the API server takes what the chart makes", s.takesTheChart},
-		{"docs/getting-started.md does what it says", s.followsThePage},
+		{"docs/getting-started/kubernetes.md does what it says", s.followsThePage},
 		{"a service spans two networks", s.spansNetworks},
 	} {
 		t.Run(step.name, func(t *testing.T) { step.run(ctx, t) })

@@ -29,7 +29,7 @@ var notHere = map[string]string{
 	"helm upgrade":                                   "see helm install",
 	"kubectl -n shop wait":                           "it follows helm install",
 	"kubectl label namespace shop":                   "it follows helm install",
-	"kubectl annotate gateway waypoint -n shop sidecar.istio.io/proxyImage=registry.example/": "nobody has that registry; docs/getting-started.md has the same with an image that is here",
+	"kubectl annotate gateway waypoint -n shop sidecar.istio.io/proxyImage=registry.example/": "nobody has that registry; docs/getting-started/kubernetes.md has the same with an image that is here",
 	"kubectl port-forward":                  "it does not end",
 	"kubectl exec deploy/waypoint -- pilot": "top and tap do not end; cmd/waypoint tests them",
 	"kubectl logs deploy/waypoint | grep f": "nothing has failed; telemetry/failures compares the page with what is logged",
@@ -49,9 +49,9 @@ var (
 	pageRequest = regexp.MustCompile(`^kubectl exec -n shop deploy/client -- curl -s -w ' %\{http_code}'(?: -X ([A-Z]+))? http://cart(/\S*)$`)
 )
 
-// followsThePage types what docs/getting-started.md says, in its order. What follows a # there has to be in the output.
+// followsThePage types what docs/getting-started/kubernetes.md says, in its order. What follows a # there has to be in the output.
 func (s *scenario) followsThePage(ctx context.Context, t *testing.T) {
-	page, err := os.ReadFile("../../docs/getting-started.md")
+	page, err := os.ReadFile("../../docs/getting-started/kubernetes.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,10 +78,10 @@ func (s *scenario) followsThePage(ctx context.Context, t *testing.T) {
 	}
 }
 
-// followsOtherPages types the commands of all other documents that need a cluster, with the waypoint of docs/getting-started.md in it. Those that it types itself
+// followsOtherPages types the commands of all other documents that need a cluster, with the waypoint of docs/getting-started/kubernetes.md in it. Those that it types itself
 // are left out.
 func (s *scenario) followsOtherPages(ctx context.Context, t *testing.T, dir string, its []string) (ran int) {
-	pages, err := filepath.Glob("../../docs/*.md")
+	pages, err := filepath.Glob("../../docs/*/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,7 +91,7 @@ func (s *scenario) followsOtherPages(ctx context.Context, t *testing.T, dir stri
 	}
 	defer func() { _, _ = s.Shell(ctx, "kubectl config set-context --current --namespace=default") }()
 	for _, page := range append(pages, "../../README.md", "../../charts/waypoint/README.md") {
-		if filepath.Base(page) == "getting-started.md" {
+		if filepath.Base(page) == "kubernetes.md" {
 			continue
 		}
 		text, err := os.ReadFile(page)

@@ -33,7 +33,7 @@ func TestAlerts(t *testing.T) {
 	m.Requests(script)
 	p.await(2, time.Now())
 
-	page, err := os.ReadFile("../../docs/operations.md")
+	page, err := os.ReadFile("../../docs/guides/alerts.md")
 	must(t, err)
 	groups, errs := rulefmt.ParseFile("../../charts/waypoint/alerts.yaml", false, model.LegacyValidation, parser.NewParser(parser.Options{}), slog.Default())
 	for _, err := range errs {
@@ -49,7 +49,7 @@ func TestAlerts(t *testing.T) {
 			t.Errorf("%s: %v", rule.Alert, got)
 		}
 		if !strings.Contains(string(page), "`"+rule.Alert+"`") {
-			t.Errorf("docs/operations.md has nothing about %s", rule.Alert)
+			t.Errorf("docs/guides/alerts.md has nothing about %s", rule.Alert)
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/extend/program/internal/consoletest"
@@ -20,11 +21,12 @@ func TestConsole(t *testing.T) {
 	if err != nil || len(fixtures) == 0 {
 		t.Fatal("no fixtures", err)
 	}
-	pages, err := filepath.Glob("../../docs/authz*.md")
+	pages, err := filepath.Glob("../../docs/*/*polic*.md")
 	if err != nil || len(pages) == 0 {
 		t.Fatal("no pages", err)
 	}
-	pages = slices.DeleteFunc(pages, func(page string) bool { return filepath.Base(page) == "authz-go.md" }) // authz/internal/outside runs it
+	// authz/internal/outside runs the Go guide, and the lab runs the guide that needs a cluster.
+	pages = slices.DeleteFunc(pages, func(page string) bool { return strings.HasSuffix(page, "-in-go.md") || strings.HasSuffix(page, "verify-policy-enforcement.md") })
 	for _, file := range slices.Concat(fixtures, pages, []string{"testdata/preflight.txt", "../../README.md"}) {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			consoletest.Run(t, file, "waypoint", func(args []string, stdin io.Reader, stdout, stderr io.Writer) int {

@@ -47,7 +47,7 @@ var (
 
 // Every command of the documents is run by a test. `waypoint demo` is run here, and the requests after it are sent to it.
 func TestCommandsOfDocuments(t *testing.T) {
-	pages, err := filepath.Glob("../../docs/*.md")
+	pages, err := filepath.Glob("../../docs/*/*.md")
 	if err != nil || len(pages) == 0 {
 		t.Fatal("no pages", err)
 	}

@@ -17,7 +17,7 @@ var (
 
 // Every link of a page to another one, and to a heading, leads somewhere.
 func TestLinks(t *testing.T) {
-	pages, err := filepath.Glob("../../docs/*.md")
+	pages, err := filepath.Glob("../../docs/*/*.md")
 	if err != nil || len(pages) == 0 {
 		t.Fatal("no pages", err)
 	}

@@ -1,6 +1,6 @@
 package failures
 
-// Cause is the kind of a failure. Its text, such as "no_endpoints", is the same in logs, metrics, JSON and docs/troubleshooting.md.
+// Cause is the kind of a failure. Its text, such as "no_endpoints", is the same in logs, metrics, JSON and docs/guides/troubleshooting.md.
 type Cause uint8
 
 // The causes, in the order in which a request meets them.
@@ -89,7 +89,7 @@ var causeNames = [NumCauses]string{
 	FilterFailed: "filter_failed",
 }
 
-// causeTitles are the headings of docs/troubleshooting.md.
+// causeTitles are the headings of docs/guides/troubleshooting.md.
 var causeTitles = [NumCauses]string{
 	Unknown:              "something else",
 	BadRequest:           "the client broke the rules of HTTP",

@@ -12,14 +12,14 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "write what the log says into docs/troubleshooting.md")
+var update = flag.Bool("update", false, "write what the log says into docs/guides/troubleshooting.md")
 
-const page = "../../docs/troubleshooting.md"
+const page = "../../docs/guides/troubleshooting.md"
 
 // entry is one cause on the page: its name, its title, and what the log says.
 var entry = regexp.MustCompile("(?s)\n### `(\\w+)`: ([^\n]*)\n\n```\n(.*?)```\n")
 
-// docs/troubleshooting.md explains each cause once, and shows what the proxy's log really says: in the runs of e2e/fake/testdata, which have the
+// docs/guides/troubleshooting.md explains each cause once, and shows what the proxy's log really says: in the runs of e2e/fake/testdata, which have the
 // fault in a mesh with a real istiod, or for what is hard to bring about, in examples.
 func TestPage(t *testing.T) {
 	want := shown(t)

@@ -18,7 +18,7 @@ func (f *Failure) LookAt() string {
 	return lookAt
 }
 
-// text is what the log, spans and pages say. docs/troubleshooting.md explains it, and tests compare the two.
+// text is what the log, spans and pages say. docs/guides/troubleshooting.md explains it, and tests compare the two.
 func (f *Failure) text() (reason, lookAt string) {
 	switch f.Cause.stage() {
 	case atClient:

@@ -19,5 +19,5 @@
 //   - The admin port refuses to be bound to anything but loopback.
 //   - No handler blocks the data path: sources hand out snapshots.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package admin

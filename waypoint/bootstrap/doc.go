@@ -11,5 +11,5 @@
 // [Bootstrap.Reports]. What would give the workload another identity, or another policy, than its operator
 // asked for is an error.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package bootstrap

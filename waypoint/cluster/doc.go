@@ -25,5 +25,5 @@
 //
 // Lock order: Manager.mu, then direct.mu, then Cluster.mu, then names.mu, then Host.mu or Pool.mu; nothing is dialled, read or written under a lock.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package cluster

@@ -41,5 +41,5 @@
 //
 // A [Checker] says what Envoy would not accept at all, and rejects only as much as it must: a resource, or one filter chain of a listener.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package config

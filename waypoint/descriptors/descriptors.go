@@ -4,7 +4,7 @@
 // The kernel gives each new file the lowest number that is free. So the number of a new socket tells how many descriptors are in use at least,
 // and nothing has to be counted.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package descriptors
 
 import (

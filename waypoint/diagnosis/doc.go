@@ -6,5 +6,5 @@
 //
 // [Log] counts them, and has lines written by package eventlog.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package diagnosis

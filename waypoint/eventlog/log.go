@@ -5,7 +5,7 @@
 // example and their number, times. All kinds together have at most five lines at once, and two in each second that follows. What is new goes first: a cause,
 // or a policy, that nobody has heard of for an hour has lines of its own for that, so that it never waits for old ones that repeat.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package eventlog
 
 import (

@@ -22,5 +22,5 @@
 // The configuration is taken once per request, when its head has been read, and used to its end: a push holds for the next
 // request, also on a connection that is kept.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package exchange

@@ -1,7 +1,7 @@
 // Package fields says what becomes of each xDS field that may be set: fields.txt has a line for it. Package config takes the census of a configuration by it, package
 // route refuses single routes, and package identity TLS contexts.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package fields
 
 import (

@@ -1,6 +1,6 @@
 // Package figures has tables of metrics whose values are asked for when somebody scrapes them.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package figures
 
 import (

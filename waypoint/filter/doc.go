@@ -40,7 +40,7 @@
 //	What it does · Configured by (type URL, fields honoured) · Refuses (fields that make the chain fail closed)
 //	Writes (metadata, headers, response flags and details)
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package filter
 
 import (

@@ -54,5 +54,5 @@
 // servers that do so). A half-closed client still gets its answer, and small unread bodies are drained so that the
 // connection can be kept.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package h1

@@ -41,5 +41,5 @@
 // Taken in this order, never the other way: Conn.out.mu (output, HPACK encoder, sending windows), Conn.mu (the set of streams), a
 // stream's recv.mu (receiving side). No callback runs under a lock.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package h2

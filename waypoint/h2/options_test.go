@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// The defaults are those that Options and docs/limits.md name.
+// The defaults are those that Options and docs/reference/limits.md name.
 func TestDefaults(t *testing.T) {
 	want := Options{
 		MaxConcurrentStreams: 100, PeerMaxStreams: 100, InitialWindow: 64 * kib, MaxWindow: 4 * mib, ConnWindow: 16 * mib, MaxFrameSize: 16 * kib,

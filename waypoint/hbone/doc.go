@@ -10,5 +10,5 @@
 // no timeout on one); a 200 carries :status and nothing else (ztunnel breaks on content-length: 0); draining sends two GOAWAYs,
 // the first at once.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package hbone

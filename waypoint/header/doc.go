@@ -13,5 +13,5 @@
 //
 // Nothing here is safe for concurrent use; a message head belongs to one goroutine at a time.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package header

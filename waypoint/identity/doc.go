@@ -25,5 +25,5 @@
 //
 // Everything exported is safe for concurrent use unless its comment says otherwise.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package identity

@@ -1,7 +1,7 @@
 // Package localreply gives the proxy's own answers another status, text and headers, as a configuration wants them: error pages of one's own
 // (local_reply_config of envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager).
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package localreply
 
 import (

@@ -10,7 +10,7 @@
 // When there is no memory left, the monitor first collects garbage. If that does not help, [FairShare] ends a tunnel of the client that has most, or the new
 // request is refused. [GC] gives memory back to the system after the start and when many tunnels have gone idle.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package memory
 
 import (

@@ -22,5 +22,5 @@
 //     carry raw bytes, and CloseWrite closes one direction.
 //   - A body is never buffered beyond the codec's window.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package message

@@ -4,7 +4,7 @@
 // /top and the page of the admin port, and the metric waypoint_problems with the alerts on it are all written from here. What goes wrong with single requests is
 // in package diagnosis.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package problems
 
 import (

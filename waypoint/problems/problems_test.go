@@ -48,7 +48,7 @@ func TestList(t *testing.T) {
 }
 
 func TestKindsAreExplained(t *testing.T) {
-	page, err := os.ReadFile("../../docs/troubleshooting.md")
+	page, err := os.ReadFile("../../docs/guides/troubleshooting.md")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,5 +16,5 @@
 // Fail closed: a part that could not be compiled, or that holds a field which may not be passed over, is there with Refused set.
 // Whoever meets it answers 500 (HTTP) or closes (TCP), and logs the reason.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package program

@@ -8,7 +8,7 @@
 // leads to a cluster that merely has not heard of its endpoints yet; and until its chains have the filters and routes that come by
 // themselves (ECDS, RDS), without which they would refuse.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package push
 
 import (

@@ -28,5 +28,5 @@
 //   - Direct response bodies have no limit but that of the configuration's size.
 //   - require_tls on "host:80" redirects to "https://host"; Envoy keeps the port that can only fail.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package route

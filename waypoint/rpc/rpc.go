@@ -4,7 +4,7 @@
 // circuit breakers, TLS and HBONE hold, and a service that comes back is asked again at once. A service that is named by its address (google_grpc) is
 // called in plain text, past the mesh: see direct.go.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package rpc
 
 import (

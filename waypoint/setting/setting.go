@@ -1,6 +1,6 @@
 // Package setting reads the values that occur all over Envoy's configuration: those that may be left out, fractions, and lists.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package setting
 
 import (

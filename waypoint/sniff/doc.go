@@ -9,5 +9,5 @@
 // Where Envoy takes bytes for something that a lenient server would not, we are on the safe side: what nearly is an HTTP request counts as one, and a
 // hello that begins as TLS and makes no sense is [Unreadable] rather than no TLS, because a policy about its name can't be asked.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package sniff

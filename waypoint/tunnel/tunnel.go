@@ -8,7 +8,7 @@
 //
 // A tunnel looks its chain up when it opens and whenever another configuration has taken force: for each request (HTTP), and at once ([Server.Recheck], TCP).
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package tunnel
 
 import (

@@ -1,4 +1,4 @@
-// Package outside builds and runs the programs of docs/authz-go.md, as their readers would: in a module of their own.
+// Package outside builds and runs the programs of docs/guides/enforce-policies-in-go.md, as their readers would: in a module of their own.
 package outside
 
 import (
@@ -44,7 +44,7 @@ func module(t *testing.T) string {
 	language := regexp.MustCompile(`(?m)^go .*\n`).FindString(read("go.mod"))
 	write(t, dir, "go.mod", "module example.com/reader\n"+language)
 	write(t, dir, "go.work", fmt.Sprintf("%suse .\nuse %q\n", language, root))
-	files := named.FindAllStringSubmatch(read("docs/authz-go.md"), -1)
+	files := named.FindAllStringSubmatch(read("docs/guides/enforce-policies-in-go.md"), -1)
 	if len(files) < 8 {
 		t.Fatalf("%d files", len(files))
 	}

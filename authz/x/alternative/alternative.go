@@ -9,7 +9,7 @@
 // source.principal), share a dimension. Dimensions are independent of each other, so that an alternative can match a
 // request if and only if each of its dimensions can: this is what witnesses, coverage and lint rest on.
 //
-// It is part of the command line's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
 package alternative
 
 import (

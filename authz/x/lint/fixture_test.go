@@ -58,13 +58,13 @@ func testRule(t *testing.T, id, file, raw string) {
 
 // Every rule has its line in the documentation.
 func TestDocumented(t *testing.T) {
-	raw, err := os.ReadFile("../../../docs/authz-lint.md")
+	raw, err := os.ReadFile("../../../docs/reference/policy-lint-rules.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, r := range lint.Rules() {
 		if line := fmt.Sprintf("| `%s` | %s | %s |\n", r.ID, r.Severity, r.Summary); !strings.Contains(string(raw), line) {
-			t.Errorf("docs/authz-lint.md does not have %s", line)
+			t.Errorf("docs/reference/policy-lint-rules.md does not have %s", line)
 		}
 	}
 }

@@ -12,7 +12,7 @@
 //
 // A policy with the annotation lint.gowaypoint.io/disable: <rule>,<rule> is not reported for these rules.
 //
-// It is part of the command line's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
 package lint
 
 import (

@@ -25,5 +25,5 @@
 //
 // YAML is read as Kubernetes does, so a plain yes, no, on or off is a boolean, and a port in a list of strings wants quotes.
 //
-// It is part of the command line's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
 package manifest

@@ -6,7 +6,7 @@
 // pods, a few hold for the whole namespace or for its waypoint. Half of the namespaces use a waypoint, the others have the pods' ztunnels or
 // sidecars. The root namespace has a policy for the whole mesh. The same options write the same files.
 //
-// It is part of the command line's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
 package meshgen
 
 import (

@@ -9,7 +9,7 @@
 //
 // That no change is found is no proof that there is none; [Report.Coverage] says how far the search went.
 //
-// It is part of the command line's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
 package policydiff
 
 import (

@@ -18,7 +18,7 @@
 // [Parse] reads a table, [Run] asks, and [Result] tells what went wrong, with the nearest reason, and which rules no case has
 // hit. The fields are explained on [Parse].
 //
-// It is part of the command line's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
 package policytest
 
 import (

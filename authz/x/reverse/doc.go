@@ -11,5 +11,5 @@
 //
 // This package is under x/: its API may change in any release.
 //
-// It is part of the command line's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
 package reverse

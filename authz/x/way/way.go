@@ -14,7 +14,7 @@
 //
 // It is not stable: everything under authz/x may change from one release to the next.
 //
-// It is part of the command line's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
 package way
 
 import (

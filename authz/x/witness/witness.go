@@ -13,7 +13,7 @@
 //
 // The result depends on its arguments only. It is a search, not a proof: [Coverage] says how far it went.
 //
-// It is part of the command line's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
 package witness
 
 import (

@@ -1,7 +1,7 @@
 // Package words puts what package authz says in Envoy's terms into those of AuthorizationPolicy: the names of its fields, and its
 // own notation for patterns ("/admin*" for a prefix).
 //
-// It is part of the command line's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
 package words
 
 import (

@@ -16,7 +16,7 @@ var leftOut = []struct {
 	{"its plugins come from a registry that the lab does not reach", []string{"TestWasmPluginConfigurations", "TestTrafficExtension_WasmConfigurations"}},
 	{"it is about ztunnel alone, and takes minutes", []string{"TestPeerAuthentication"}},
 	{"it puts an ingress gateway in the place of the waypoint", []string{"TestSimpleHTTPSandwich"}},
-	{"it is the official suite of the Gateway API: [gateway-api.md](gateway-api.md)", []string{"TestGatewayConformance"}},
+	{"it is the official suite of the Gateway API: [gateway-api.md](gateway-api-conformance.md)", []string{"TestGatewayConformance"}},
 }
 
 // Skipped is why a test is left out that Istio skips by itself.

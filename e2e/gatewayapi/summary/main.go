@@ -1,6 +1,6 @@
-// Command summary makes docs/gateway-api.md of the reports that the official conformance suite wrote for our waypoint and for Envoy's.
+// Command summary makes docs/reference/gateway-api-conformance.md of the reports that the official conformance suite wrote for our waypoint and for Envoy's.
 //
-//	go run ./summary -out ../../docs/gateway-api.md reports
+//	go run ./summary -out ../../docs/reference/gateway-api-conformance.md reports
 package main
 
 import (

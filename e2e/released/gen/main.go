@@ -35,7 +35,7 @@ func main() {
 	_, _ = os.Stdout.Write(text) // a closed pipe wants no more
 }
 
-// public tells whether a package keeps its promise; see docs/compatibility.md.
+// public tells whether a package keeps its promise; see docs/reference/compatibility.md.
 func public(path string) bool {
 	rest, ours := strings.CutPrefix(path, module)
 	top, _, _ := strings.Cut(rest, "/")

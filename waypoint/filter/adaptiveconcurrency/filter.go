@@ -7,7 +7,7 @@
 // Writes: 503, or the status that is configured, with details reached_concurrency_limit; counter
 // http.<prefix>.adaptive_concurrency.gradient_controller.rq_blocked.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package adaptiveconcurrency
 
 import (

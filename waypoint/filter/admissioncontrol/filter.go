@@ -10,7 +10,7 @@
 //
 // Envoy counts for each of its threads; there is one count here.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package admissioncontrol
 
 import (

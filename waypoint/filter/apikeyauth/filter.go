@@ -8,7 +8,7 @@
 //
 // Writes: the client's name into the header that forwarding names, and takes the key off the request if that is wanted; counters http.<prefix>.api_key_auth.*.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package apikeyauth
 
 import (

@@ -9,7 +9,7 @@
 // Writes: the name of the user into the header that forward_username_header names, and with emit_dynamic_metadata into the metadata, under the filter's name; a 401 with
 // WWW-Authenticate; counters http.basic_auth.allowed and denied.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package basicauth
 
 import (

@@ -8,7 +8,7 @@
 //
 // Writes: content-length; a 413 with details request_payload_too_large.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package buffer
 
 import (

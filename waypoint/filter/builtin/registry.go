@@ -10,7 +10,7 @@
 //
 // What cannot deny and is not here, such as a decompressor, is named in fields/fields.txt: its chain works without it.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package builtin
 
 import (

@@ -12,7 +12,7 @@
 // Writes: content-encoding, vary, and x-envoy-compression-status if it is asked for; removes content-length and a strong etag. Counters
 // http.<prefix>.compressor.<name of the library>.<library>.*, as Envoy's.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package compressor
 
 import (

@@ -8,7 +8,7 @@
 //
 // Writes: details over_connection_limit; counter connection_limit.<stat_prefix>.limited_connections.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package connectionlimit
 
 import (

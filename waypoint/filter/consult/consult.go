@@ -1,7 +1,7 @@
 // Package consult is what filters have in common that ask a service about a request before it may go on: how long they wait, for which
 // requests they ask, what the log says when the service fails, and which headers a service may add.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package consult
 
 import (

@@ -13,7 +13,7 @@
 // Writes: access-control-* response headers; preflights are answered with 200 and details cors_response; counters
 // http.cors.origin_valid and origin_invalid.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package cors
 
 import (

@@ -7,7 +7,7 @@
 //
 // Writes: a 403 with details csrf_origin_mismatch; counters http.<prefix>.csrf.missing_source_origin, request_invalid and request_valid.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package csrf
 
 import (

@@ -22,7 +22,7 @@
 // as validate_mutations does in Envoy. Fields that frame a message are left out. A request without a route is asked about too: a filter that
 // comes later may find it one.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package extauthz
 
 import (

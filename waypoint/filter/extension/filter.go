@@ -8,7 +8,7 @@
 //
 // Writes: whatever the extension does; answers with its own details; 500 with details extension_panicked and extension_answer_too_long; 502 with extension_aborted.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package extension
 
 import (

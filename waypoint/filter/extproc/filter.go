@@ -27,7 +27,7 @@
 // a body that it has been given in the mode FULL_DUPLEX_STREAMED ends the message: what it has not given back is lost. A request that is asked about again after a
 // push is shown to the service once more, as a head without a body.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package extproc
 
 import (

@@ -15,7 +15,7 @@
 // Writes: response flags DI and FI; for an abort body "fault filter abort" and details fault_filter_abort; filter_metadata under
 // the filter's name; counters http.fault.delays_injected, aborts_injected, faults_overflow, and gauge active_faults.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package fault
 
 import (

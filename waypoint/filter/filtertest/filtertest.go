@@ -1,6 +1,6 @@
 // Package filtertest makes exchanges for the tests of filters.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package filtertest
 
 import (

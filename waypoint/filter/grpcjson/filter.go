@@ -18,7 +18,7 @@
 //
 // Writes: the request and the answer of such a call, with x-envoy-original-path and x-envoy-original-method; answers with details grpc_json_transcode_failure.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package grpcjson
 
 import (

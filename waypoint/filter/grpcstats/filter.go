@@ -10,7 +10,7 @@
 // Writes: Exchange.Messages while the request lasts, Record.RequestMessages and ResponseMessages at its end. Istio's metrics
 // istio_request_messages_total and istio_response_messages_total are made of these.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package grpcstats
 
 import (

@@ -11,7 +11,7 @@
 // Writes: content-type, te, grpc-accept-encoding, grpc-status and grpc-message; for a body that is no base64 400 with details
 // grpc_base_64_decode_failed or grpc_base_64_decode_failed_bad_size; Record.GRPC. Envoy also counts calls by method, as it does for gRPC.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package grpcweb
 
 import (

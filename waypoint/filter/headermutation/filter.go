@@ -16,7 +16,7 @@
 // Writes: headers. Where an overwriting mutation has no value to write, or one that cannot be sent, it removes the header: a
 // backend that trusts the header would otherwise read the client's own. Envoy leaves that in place.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package headermutation
 
 import (

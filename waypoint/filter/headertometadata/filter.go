@@ -9,7 +9,7 @@
 //
 // Writes: metadata, under the filter's own namespace envoy.filters.http.header_to_metadata unless the rule names another; takes off headers that a rule removes.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package headertometadata
 
 import (

@@ -5,7 +5,7 @@
 // Writes: the names of the networks, joined with commas, into x-envoy-ip-tags or the header that ip_tag_header names; counters http.<prefix>.ip_tagging.<name>.hit, no_hit
 // and total.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package iptagging
 
 import (

@@ -6,7 +6,7 @@
 //
 // Writes: metadata, under the filter's own namespace envoy.filters.http.json_to_metadata unless the rule names another; counters json_to_metadata.rq.* and rs.*.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package jsontometadata
 
 import (

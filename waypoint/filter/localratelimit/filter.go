@@ -16,7 +16,7 @@
 // response_headers_to_add, x-ratelimit-limit, -remaining and -reset, retry-after; counters <stat_prefix>.http_local_rate_limit.enabled, ok,
 // rate_limited, enforced and shadow_mode.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package localratelimit
 
 import (

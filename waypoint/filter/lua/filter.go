@@ -13,7 +13,7 @@
 //
 // Writes: whatever the script does; answers with details lua_response; counters http.lua.executions and http.lua.errors; those of scripts, http.lua.NAME.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package lua
 
 import (

@@ -9,7 +9,7 @@
 //
 // Writes: nothing.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package mongo
 
 import (

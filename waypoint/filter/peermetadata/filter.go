@@ -18,7 +18,7 @@
 //
 // With x-forwarded-network naming another network than this one's, the address is that network's, and is not looked up.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package peermetadata
 
 import (

@@ -1,6 +1,6 @@
 // Package proxy has what filters take from the rest of the program.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package proxy
 
 import (

@@ -15,7 +15,7 @@
 // rate_limiter_error and status 500; headers that the service adds, x-ratelimit-limit, -remaining and -reset, retry-after; dynamic metadata
 // of the service; counters cluster.<the route's>.ratelimit.ok, over_limit, error and failure_mode_allowed.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package ratelimit
 
 import (

@@ -25,7 +25,7 @@
 // there a DENY by ipBlocks denies nobody. remote_ip is the client's address as the record has it, which the connection manager may have
 // taken from x-forwarded-for; rules that deny also see the connection's.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package rbac
 
 import (

@@ -19,7 +19,7 @@
 // rule for principals ["*"] matches. Here a value of which no operator had anything to say is not set, and what an earlier
 // filter or the tunnel's outside left under that key is taken away.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package setfilterstate
 
 import (

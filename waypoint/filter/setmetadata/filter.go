@@ -4,7 +4,7 @@
 //
 // Writes: metadata. What is there already is merged with it where allow_overwrite says so, and else stays; counter http.<prefix>.set_metadata.overwrite_denied.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package setmetadata
 
 import (

@@ -8,7 +8,7 @@
 //
 // Writes: istio_requests_total and the other metrics of package metrics.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package stats
 
 import (

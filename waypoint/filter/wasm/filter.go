@@ -13,7 +13,7 @@
 //
 // Writes: whatever the plugin does; answers with its own details; 503 with details wasm_fail_stream and wasm_close_stream; the counter wasm.failed; counters wasmcustom.*.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package wasm
 
 import (

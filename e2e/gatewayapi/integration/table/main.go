@@ -1,7 +1,7 @@
-// Command table writes into docs/conformance.md what became of Istio's own tests with our waypoint and with Envoy's. It fails if Envoy passes one that ours
+// Command table writes into docs/reference/istio-conformance.md what became of Istio's own tests with our waypoint and with Envoy's. It fails if Envoy passes one that ours
 // does not.
 //
-//	go run ./integration/table -page ../../docs/conformance.md reports
+//	go run ./integration/table -page ../../docs/reference/istio-conformance.md reports
 package main
 
 import (

@@ -19,7 +19,7 @@ import (
 // to be the root of the repository for a review to find it.
 
 // aboutLint is the page that explains the rules.
-const aboutLint = "https://github.com/gowaypoint/gowaypoint/blob/main/docs/authz-lint.md"
+const aboutLint = "https://github.com/gowaypoint/gowaypoint/blob/main/docs/reference/policy-lint-rules.md"
 
 // sarif is a log of the Static Analysis Results Interchange Format, version 2.1.0, as far as it is written here:
 // https://docs.oasis-open.org/sarif/sarif/v2.1.0/sarif-v2.1.0.html

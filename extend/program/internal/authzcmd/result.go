@@ -8,7 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/words"
 )
 
-// result is what check and explain say, and its JSON form (-o json). The form is documented in docs/authz-json.md: fields are added,
+// result is what check and explain say, and its JSON form (-o json). The form is documented in docs/reference/policy-json-output.md: fields are added,
 // not renamed or removed.
 type result struct {
 	// Verdict is ALLOW, DENY, or DEPENDS where the input leaves open who enforces the policies and that matters.

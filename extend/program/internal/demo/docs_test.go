@@ -18,7 +18,7 @@ const root = "../../../../"
 func docs(t *testing.T) string {
 	t.Helper()
 	var all strings.Builder
-	pages, err := filepath.Glob(root + "docs/*.md")
+	pages, err := filepath.Glob(root + "docs/*/*.md")
 	if err != nil || len(pages) == 0 {
 		t.Fatal("no pages", err)
 	}
@@ -69,7 +69,7 @@ func TestMetricsPageIsComplete(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	page, err := os.ReadFile(root + "docs/metrics.md")
+	page, err := os.ReadFile(root + "docs/reference/metrics.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func TestMetricsPageIsComplete(t *testing.T) {
 	}
 	for _, m := range names {
 		if !strings.Contains(string(page), "| `waypoint_"+string(m[1])+"` |") {
-			t.Errorf("docs/metrics.md has no row for waypoint_%s", m[1])
+			t.Errorf("docs/reference/metrics.md has no row for waypoint_%s", m[1])
 		}
 	}
 }

@@ -69,7 +69,7 @@ var fromPages = regexp.MustCompile("(?s)This is `([^`]+)`:\n\n```yaml\n(.*?)```"
 
 // Manifests are taken as they are for a cluster, and the greeting shows requests that they answer as it says.
 func TestManifestsOfACluster(t *testing.T) {
-	page, err := os.ReadFile(root + "docs/getting-started.md")
+	page, err := os.ReadFile(root + "docs/getting-started/kubernetes.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -85,7 +85,7 @@ func TestManifestsOfACluster(t *testing.T) {
 		want  []string // lines of the greeting
 	}{
 		"the demo's own":          {nil, []string{"allowed +curl http", "refused +curl -X POST http", "as another service account +curl -H 'x-demo-as: default/admin'"}},
-		"docs/getting-started.md": {started, []string{"service +cart.shop", "allowed +curl http", "refused +curl -X POST"}},
+		"docs/getting-started/kubernetes.md": {started, []string{"service +cart.shop", "allowed +curl http", "refused +curl -X POST"}},
 		"its Service alone":       {map[string]string{"shop.yaml": started["shop.yaml"]}, []string{"service +cart.shop"}},
 		"a policy for a Gateway by its name": {map[string]string{"gateway.yaml": `
 apiVersion: security.istio.io/v1

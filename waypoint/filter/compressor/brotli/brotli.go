@@ -1,7 +1,7 @@
 // Package brotli is the compressor's library for brotli. It is a package of its own since its tables are large: a program that embeds the
 // waypoint has it only if it names it (waypoint.Config.Compression).
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package brotli
 
 import (

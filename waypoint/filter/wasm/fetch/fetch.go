@@ -4,7 +4,7 @@
 // server that fails is asked five times. Link-local addresses, and others under which clouds give credentials to whoever asks, are never dialled, whoever names them:
 // the configuration, a redirect or a registry.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package fetch
 
 import (

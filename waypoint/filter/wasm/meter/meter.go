@@ -5,7 +5,7 @@
 // compiled: each round of a loop, and each call of a function, takes one off a counter. When that is used up, the code lets Go run for a moment, and stops
 // if it has done so as often as the global [Slices] says.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/compatibility.md.
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package meter
 
 import (
