@@ -37,7 +37,6 @@ linters:
         - -ST1022
         - -QF1008 # b.Conn.Reset says whose Reset it is, where the type around it has methods of its own
     misspell:
-      locale: UK
       mode: restricted # comments only: identifiers and strings are spelled as the protocols and the xDS fields are
     revive:
       rules: # only what says that everything public is explained
