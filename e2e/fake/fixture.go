@@ -35,8 +35,12 @@ import (
 //	host=NAME       the Host; the service's name unless it is said
 //	name:value      a header
 //	body="TEXT"     a body
+//	repeat=N        repeats the body N times
+//	unsized         sends the body without a content-length header
 //	patience=1s     the client gives up after that; the outcome is gave-up
 //	new             a connection of its own
+//	meanwhile       repeats the request on a separate client until the fixture ends
+//	aside           sends the request once without waiting for its response
 //	together        HTTP, with xN: all at once. For what needs many requests within a time, which a busy machine does not make one by one
 //	send="TEXT"     TCP: what the client sends
 //	hello=NAME      TCP: what a TLS client says first that wants to talk to NAME, before what send says
@@ -49,6 +53,7 @@ import (
 //	pod=NAME        who answered
 //	pods=A,B        all who answered, with xN
 //	body="TEXT"     the body; body~"TEXT" is a part of it
+//	length=N        the length of the response body in bytes
 //	name:value      a header of the answer; the application's are X-Path, X-Host …, and Saw-NAME for each header that it got
 //	cut             the answer ended before its end
 //	grpc=7          grpc-status

@@ -24,7 +24,10 @@ import (
 )
 
 // Images are the applications that the manifests may name.
-var Images = map[string]Image{"echo": echo, "greeter": greeter, "ratelimit": ratelimit, "extauthz": extauthz, "eastwest": eastwest}
+var Images = map[string]Image{
+	"echo": echo, "greeter": greeter, "ratelimit": ratelimit, "extauthz": extauthz, "eastwest": eastwest,
+	"site": site, "processor": processor, "forwardproxy": forwardProxy,
+}
 
 // echo speaks whatever is spoken to it on one port: HTTP/1.1, HTTP/2 without TLS and gRPC over it, WebSocket, HTTP over TLS, and
 // for everything else a TCP echo that begins with the pod's name.
