@@ -1,6 +1,6 @@
 apiVersion: v2
 name: waypoint
-description: gowaypoint, an Istio ambient waypoint in Go, one per service account
+description: gowaypoint, a replacement for Envoy as an Istio ambient waypoint proxy
 type: application
 # The chart and the image are released together; image.tag defaults to appVersion.
 version: 0.1.0

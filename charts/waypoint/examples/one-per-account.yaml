@@ -1,4 +1,4 @@
-# Two service accounts of one namespace, each behind a waypoint of its own, in a mesh with two networks and a revision.
+# A dedicated waypoint for each of two service accounts, in a multi-network mesh with a revision.
 istio:
   revision: canary
   trustDomain: example.org

@@ -1,4 +1,4 @@
-# OpenShift, with a private registry, istiod's root certificate as a ClusterTrustBundle, and most of what a waypoint can be told.
+# OpenShift with a private registry and a ClusterTrustBundle. Shows most of the available values.
 istio:
   platform: openshift
   clusterTrustBundle: true

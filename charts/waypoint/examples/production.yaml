@@ -1,4 +1,4 @@
-# A namespace with much traffic: scaled by load, spread over zones, not interrupted by nodes going, and with time for streams to end.
+# A busy namespace, with autoscaling, zone spreading, a disruption budget and a long drain time.
 defaults:
   hpa:
     enabled: true
@@ -9,7 +9,7 @@ defaults:
   drain:
     exitOnZeroActiveConnections: true
     terminationGracePeriodSeconds: 300
-  # New pods get their part of the load within ten minutes.
+  # Rebalances load onto new pods within about ten minutes.
   connections:
     maxAge: 10m
   topologySpreadConstraints:
@@ -21,7 +21,7 @@ defaults:
 waypoints:
   - name: waypoint
     hpa:
-      # Longer than the grace period: one pod has drained before the next goes.
+      # Longer than the grace period, so each pod drains before the next one stops.
       behavior:
         scaleDown:
           policies:

@@ -8,7 +8,7 @@ be, values.schema.json says.
 
 {{- $zero := list "0" "0%" -}}
 {{- if and (has (toString $w.rollingUpdate.maxSurge) $zero) (has (toString $w.rollingUpdate.maxUnavailable) $zero) -}}
-  {{- fail (printf "waypoints: %s has rollingUpdate.maxSurge and maxUnavailable 0: no pod could ever be replaced; raise one of them" $id) -}}
+  {{- fail (printf "waypoints: %s has rollingUpdate.maxSurge and maxUnavailable 0, so no pod could ever be replaced; raise one of them" $id) -}}
 {{- end -}}
 
 {{- range $name, $limit := $w.resources.limits -}}
@@ -20,12 +20,12 @@ be, values.schema.json says.
 
 {{- with $w.seccompProfile -}}
   {{- if ne (eq (toString (get . "type")) "Localhost") (not (empty (get . "localhostProfile"))) -}}
-    {{- fail (printf "waypoints: %s has seccompProfile.type %v; localhostProfile belongs to type Localhost, and to no other" $id (get . "type")) -}}
+    {{- fail (printf "waypoints: %s has seccompProfile.type %v; set localhostProfile if and only if the type is Localhost" $id (get . "type")) -}}
   {{- end -}}
 {{- end -}}
 
 {{- if and (eq (toString $w.dnsPolicy) "None") (empty (get ($w.dnsConfig | default dict) "nameservers")) -}}
-  {{- fail (printf "waypoints: %s has dnsPolicy None and no dnsConfig.nameservers: it would find nobody" $id) -}}
+  {{- fail (printf "waypoints: %s has dnsPolicy None and no dnsConfig.nameservers; add a name server" $id) -}}
 {{- end -}}
 {{- if and (eq (toString $w.ipFamilyPolicy) "SingleStack") (gt (len ($w.ipFamilies | default list)) 1) -}}
   {{- fail (printf "waypoints: %s has ipFamilyPolicy SingleStack and two ipFamilies" $id) -}}
@@ -33,10 +33,10 @@ be, values.schema.json says.
 
 {{- range $w.tolerations -}}
   {{- $exists := eq (toString (get . "operator")) "Exists" -}}
-  {{- if and $exists (hasKey . "value") -}}{{- fail (printf "waypoints: %s has a toleration with operator Exists and a value; leave one out" $id) -}}{{- end -}}
-  {{- if and (not $exists) (not (get . "key")) -}}{{- fail (printf "waypoints: %s has a toleration without a key; for all taints, its operator is Exists" $id) -}}{{- end -}}
+  {{- if and $exists (hasKey . "value") -}}{{- fail (printf "waypoints: %s has a toleration with operator Exists and a value; remove one of them" $id) -}}{{- end -}}
+  {{- if and (not $exists) (not (get . "key")) -}}{{- fail (printf "waypoints: %s has a toleration without a key; to tolerate all taints, set operator: Exists" $id) -}}{{- end -}}
   {{- if and (hasKey . "tolerationSeconds") (ne (toString (get . "effect")) "NoExecute") -}}
-    {{- fail (printf "waypoints: %s has a toleration with tolerationSeconds, which belong to effect NoExecute" $id) -}}
+    {{- fail (printf "waypoints: %s has a toleration with tolerationSeconds, which requires effect NoExecute" $id) -}}
   {{- end -}}
 {{- end -}}
 
@@ -56,7 +56,7 @@ be, values.schema.json says.
 
 {{- $containers := dict "istio-proxy" true -}}
 {{- range concat ($w.initContainers | default list) ($w.additionalContainers | default list) -}}
-  {{- if hasKey $containers .name -}}{{- fail (printf "waypoints: %s has two containers %s; istio-proxy is the waypoint's own" $id .name) -}}{{- end -}}
+  {{- if hasKey $containers .name -}}{{- fail (printf "waypoints: %s has two containers %s; names must be unique, and istio-proxy is reserved" $id .name) -}}{{- end -}}
   {{- $_ := set $containers .name true -}}
 {{- end -}}
 
@@ -69,17 +69,17 @@ be, values.schema.json says.
 {{- $w := index . 1 -}}
 {{- $pods := ternary $w.hpa.minReplicas $w.replicas $w.hpa.enabled | int -}}
 {{- if and (hasKey $w.pdb "minAvailable") (hasKey $w.pdb "maxUnavailable") -}}
-  {{- fail (printf "waypoints: %s has pdb.minAvailable and pdb.maxUnavailable; a PodDisruptionBudget takes one" $id) -}}
+  {{- fail (printf "waypoints: %s has pdb.minAvailable and pdb.maxUnavailable; set only one of them" $id) -}}
 {{- end -}}
 {{- if hasKey $w.pdb "minAvailable" -}}
   {{- $least := $w.pdb.minAvailable -}}
   {{- if kindIs "string" $least -}}{{- $least = div (add (mul (trimSuffix "%" $least | int) $pods) 99) 100 -}}{{- end -}}
   {{- if and (gt $pods 0) (ge (int $least) $pods) -}}
-    {{- fail (printf "waypoints: %s has %d pods and pdb.minAvailable %v: no node that runs one could be drained; use more pods or maxUnavailable" $id $pods $w.pdb.minAvailable) -}}
+    {{- fail (printf "waypoints: %s has %d pods and pdb.minAvailable %v: this would block node drains; use more pods or maxUnavailable" $id $pods $w.pdb.minAvailable) -}}
   {{- end -}}
 {{- end -}}
 {{- if and (hasKey $w.pdb "maxUnavailable") (has (toString $w.pdb.maxUnavailable) (list "0" "0%")) -}}
-  {{- fail (printf "waypoints: %s has pdb.maxUnavailable %v: no node that runs a pod of it could be drained" $id $w.pdb.maxUnavailable) -}}
+  {{- fail (printf "waypoints: %s has pdb.maxUnavailable %v: this would block node drains; allow at least one pod" $id $w.pdb.maxUnavailable) -}}
 {{- end -}}
 {{- end -}}
 

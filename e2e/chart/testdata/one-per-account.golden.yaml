@@ -554,24 +554,24 @@ metadata:
     helm.sh/chart: waypoint-0.1.0
 ---
 # NOTES
-# Waypoint bookinfo/reviews-waypoint, for: workload, runs as service account reviews-waypoint.
-#   It is ready when its Gateway has an address:
+# Waypoint bookinfo/reviews-waypoint (for: workload) runs as service account reviews-waypoint.
+#   Wait until it is ready:
 #     kubectl -n bookinfo wait --for=condition=Programmed gateway/reviews-waypoint
-#   It is for the pods of service account reviews. Istio sends traffic by label, so label their pods. These Deployments have that account:
+#   To use it for service account reviews, label that account's pods. List their Deployments:
 #     kubectl -n bookinfo get deployment -o jsonpath='{.items[?(@.spec.template.spec.serviceAccountName=="reviews")].metadata.name}'
-#   and each is told so (its pods are replaced):
+#   Add the label to each Deployment. This restarts its pods:
 #     kubectl -n bookinfo patch deployment NAME --type merge -p '{"spec":{"template":{"metadata":{"labels":{"istio.io/use-waypoint":"reviews-waypoint"}}}}}'
-#   What it says of itself:
+#   Check its status and logs:
 #     istioctl proxy-status | grep reviews-waypoint
 #     kubectl -n bookinfo logs deployment/reviews-waypoint
 # 
-# Waypoint bookinfo/ratings-waypoint, for: all, runs as service account ratings-proxy.
-#   It is ready when its Gateway has an address:
+# Waypoint bookinfo/ratings-waypoint (for: all) runs as service account ratings-proxy.
+#   Wait until it is ready:
 #     kubectl -n bookinfo wait --for=condition=Programmed gateway/ratings-waypoint
-#   It is for the pods of service account ratings. Istio sends traffic by label, so label their pods. These Deployments have that account:
+#   To use it for service account ratings, label that account's pods. List their Deployments:
 #     kubectl -n bookinfo get deployment -o jsonpath='{.items[?(@.spec.template.spec.serviceAccountName=="ratings")].metadata.name}'
-#   and each is told so (its pods are replaced):
+#   Add the label to each Deployment. This restarts its pods:
 #     kubectl -n bookinfo patch deployment NAME --type merge -p '{"spec":{"template":{"metadata":{"labels":{"istio.io/use-waypoint":"ratings-waypoint"}}}}}'
-#   What it says of itself:
+#   Check its status and logs:
 #     istioctl proxy-status | grep ratings-waypoint
 #     kubectl -n bookinfo logs deployment/ratings-waypoint

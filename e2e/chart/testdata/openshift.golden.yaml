@@ -305,11 +305,11 @@ spec:
     gateway.networking.k8s.io/gateway-name: "waypoint"
 ---
 # NOTES
-# Waypoint shop/waypoint, for: service, runs as service account mesh-waypoint.
-#   It is ready when its Gateway has an address:
+# Waypoint shop/waypoint (for: service) runs as service account mesh-waypoint.
+#   Wait until it is ready:
 #     kubectl -n shop wait --for=condition=Programmed gateway/waypoint
-#   Traffic goes through it once the namespace or a Service says so:
+#   To send traffic through it, label the namespace or a Service:
 #     kubectl label namespace shop istio.io/use-waypoint=waypoint
-#   What it says of itself:
+#   Check its status and logs:
 #     istioctl proxy-status | grep waypoint
 #     kubectl -n shop logs deployment/waypoint
