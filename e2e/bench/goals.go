@@ -4,13 +4,13 @@ package bench
 // back is for [Targets] to see to. docs/contributing/performance.md says what holds each.
 func Goals() []Target {
 	return []Target{
-		cpuRatio("CPU per request, 2 × 50 closed", "2x50", 1.0/15),
-		cpuRatio("CPU per request, 4 × 99 closed", RowBusy, 1.0/15),
-		cpuRatio("CPU per gRPC unary call inside the tunnel", "grpc", 1.0/12),
-		cpuRatio("CPU per request of wrk, 200 connections", "wrk", 1.0/4),
-		overFloor("2 × 50 closed", "2x50", "l4", 2),
-		overFloor("4 × 99 closed", RowBusy, "l4-4x99", 2.5),
-		overFloor("5,000/s open", "open-5000", "l4-5000", 1.25),
+		cpuRatio("CPU per request, 100 concurrent requests", "2x50", 1.0/15),
+		cpuRatio("CPU per request, 396 concurrent requests", RowBusy, 1.0/15),
+		cpuRatio("CPU per unary gRPC call", "grpc", 1.0/12),
+		cpuRatio("CPU per request with wrk and 200 connections", "wrk", 1.0/4),
+		overFloor("100 concurrent requests", "2x50", "l4", 2),
+		overFloor("396 concurrent requests", RowBusy, "l4-4x99", 2.5),
+		overFloor("5,000 requests/s", "open-5000", "l4-5000", 1.25),
 	}
 }
 
@@ -23,7 +23,7 @@ func overFloor(what, row, floor string, limit float64) Target {
 		}
 	}
 	return Target{
-		What: "CPU per request to that of the same bytes as TCP, " + what, Rows: []string{row, floor}, Unit: UnitRatio, Limit: limit, Ratio: true,
+		What: "CPU for HTTP relative to the same bytes over TCP, " + what, Rows: []string{row, floor}, Unit: UnitRatio, Limit: limit, Ratio: true,
 		figure: of(Ours), reference: of(Theirs),
 	}
 }

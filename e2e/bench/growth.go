@@ -28,16 +28,16 @@ type growthLine struct {
 func growthLines() []growthLine {
 	const config, cluster, route = "./waypoint/config", "./waypoint/cluster", "./waypoint/route"
 	return []growthLine{
-		{"services of which all come in each push, one after the other: memory outside the heap", "./xdsclient", "BenchmarkPushes", "MB-outside"},
-		{"services in `/config_dump`: memory that is allocated, in all", "./waypoint/admin", "BenchmarkLargeListener", "B/op"},
-		{"routes with a regular expression for the same field, of 50 KB: a request", route, "BenchmarkRoutesByExpression", "ns/op"},
-		{"routes with an exact header: a request", route, "BenchmarkRoutesByHeader", "ns/op"},
-		{"endpoints that fail in turn, with a request after each: all of it", cluster, "BenchmarkEndpointsFailInTurn", "ns/op"},
-		{"endpoints of which one has another weight: a pick", cluster, "BenchmarkPickByWeight/random", "ns/op"},
-		{"endpoints of a service of which one changes: to check and compile", config, "BenchmarkOneOfManyEndpoints", "cpu-ms/op"},
-		{"… and to take into use", cluster, "BenchmarkOneEndpointChanges", "ns/op"},
-		{"pairs of client and service that take turns: the metrics of a request", "./telemetry/metrics", "BenchmarkPairs", "ns/op"},
-		{"local rate limits by connection, of which a client meets one: memory of its first request", "./waypoint/filter/localratelimit", "BenchmarkNewConnection", "B/op"},
+		{"services, resent in every update: off-heap memory", "./xdsclient", "BenchmarkPushes", "MB-outside"},
+		{"services: memory allocated by `/config_dump`", "./waypoint/admin", "BenchmarkLargeListener", "B/op"},
+		{"regex routes on one 50 KB value: time per request", route, "BenchmarkRoutesByExpression", "ns/op"},
+		{"routes with an exact header match: time per request", route, "BenchmarkRoutesByHeader", "ns/op"},
+		{"endpoints failing one by one, with a request after each: total time", cluster, "BenchmarkEndpointsFailInTurn", "ns/op"},
+		{"endpoints with unequal weights: time to pick one", cluster, "BenchmarkPickByWeight/random", "ns/op"},
+		{"endpoints: time to validate and compile a change to one", config, "BenchmarkOneOfManyEndpoints", "cpu-ms/op"},
+		{"endpoints: time to activate a change to one", cluster, "BenchmarkOneEndpointChanges", "ns/op"},
+		{"client-service pairs: time to record a request's metrics", "./telemetry/metrics", "BenchmarkPairs", "ns/op"},
+		{"per-connection rate limits, of which one applies: memory for a connection's first request", "./waypoint/filter/localratelimit", "BenchmarkNewConnection", "B/op"},
 	}
 }
 
@@ -157,10 +157,11 @@ func (r *Report) writeGrowth(p func(string, ...any)) {
 	p(`
 ## Growth
 
-What grows with a cluster, measured by itself, at ten times a usual size, a tenth and a hundredth of it. The last column is how much faster than the size the cost has grown
-in the last step: 1 is in proportion, 0.1 not at all. More than %d fails; what no longer fits into the processor's caches has up to that, what grows by the square 10.
+These microbenchmarks show how cost scales with the size of a mesh. The full size is ten times a typical one.
+Growth is the increase in cost over the last step, divided by the increase in size: 0.1 is constant, 1 is linear and
+10 is quadratic. A value above %d fails the check; CPU cache misses can cause values up to that.
 
-| | a hundredth | a tenth | all | growth |
+| Input and measurement | 1% of the size | 10% of the size | Full size | Growth |
 |---|---|---|---|---|
 `, worstGrowth)
 	for _, g := range r.Growth {

@@ -18,7 +18,7 @@ const (
 
 // MeasureLeaving says how much memory stays after clients with idle tunnels have left, at most a minute later. It belongs to the table of growth.
 func (l *Lab) MeasureLeaving(ctx context.Context, s subject.Subject) (Growth, error) {
-	g := Growth{What: "tunnels that were idle until their clients left: memory that stays after a minute", Unit: "MB", Sizes: [3]int{99, 990, 9900}}
+	g := Growth{What: "idle tunnels: memory retained a minute after they close", Unit: "MB", Sizes: [3]int{99, 990, 9900}}
 	_, err := l.measure(ctx, s, Row{Name: "leaving", run: func(ctx context.Context, s *session) error {
 		// What the first clients take stays, as it should: the code that serves them, and its pools.
 		if err := s.comeAndGo(ctx, g.Sizes[0]); err != nil {

@@ -63,12 +63,12 @@ func TestCheck(t *testing.T) {
 		want   []string
 	}{
 		"good":                  {func([]*Sample) {}, false, nil},
-		"a ratio":               {func(s []*Sample) { s[1].CPUMicrosPerReq = 12 }, false, []string{"CPU per request, 4 × 99 closed: 0.120; asked for is ≤ 0.100"}},
+		"a ratio":               {func(s []*Sample) { s[1].CPUMicrosPerReq = 12 }, false, []string{"CPU per request, 396 concurrent requests: 0.120; asked for is ≤ 0.100"}},
 		"within the slack":      {func(s []*Sample) { s[1].CPUMicrosPerReq = 12 }, true, nil},
 		"beyond the slack":      {func(s []*Sample) { s[1].CPUMicrosPerReq = 14 }, true, []string{"0.140"}},
 		"megabytes":             {func(s []*Sample) { s[3].Memory.Resident = 31e6 }, false, []string{"31.0 MB; asked for is ≤ 30.0 MB"}},
-		"without the reference": {func(s []*Sample) { s[0].CPUMicrosPerReq = 0 }, false, []string{"closed: not measured (rows [4x99])"}},
-		"without allocations":   {func(s []*Sample) { s[1].AllocsPerReq = 0 }, false, []string{"allocations per HTTP/1.1 request: not measured"}},
+		"without the reference": {func(s []*Sample) { s[0].CPUMicrosPerReq = 0 }, false, []string{"requests: not measured (rows [4x99])"}},
+		"without allocations":   {func(s []*Sample) { s[1].AllocsPerReq = 0 }, false, []string{"Allocations per HTTP/1.1 request: not measured"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := &Report{Reference: Theirs, Samples: good()}
@@ -114,10 +114,10 @@ func TestWrite(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		"| CPU per request, 4 × 99 closed | ≤ 0.100 of Envoy's | 0.090 |  | met |\n",
-		"| CPU per request, 2 × 50 closed | ≤ 0.125 of Envoy's | not measured in this run |  |  |\n",
-		"| CPU per request, 4 × 99 closed | ≤ 0.067 of Envoy's | 0.090 |  | missed |\n",
-		"| | CPU per request | requests/s | memory | anonymous |\n",
+		"| CPU per request, 396 concurrent requests | ≤ 0.100 of Envoy's | 0.090 |  | met |\n",
+		"| CPU per request, 100 concurrent requests | ≤ 0.125 of Envoy's | not measured in this run |  |  |\n",
+		"| CPU per request, 396 concurrent requests | ≤ 0.067 of Envoy's | 0.090 |  | missed |\n",
+		"| Proxy | CPU per request | requests/s | memory | anonymous memory |\n",
 		"| waypoint | 9.0 µs (0.09) | 100000 (10) | 2.0 MB (2) | - MB |\n",
 	} {
 		if !strings.Contains(b.String(), want) {

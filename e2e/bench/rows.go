@@ -57,27 +57,27 @@ func Rows() []Row {
 		{Name: "2x50", What: "closed loop, 2 connections × 50 tunnels", Short: true, run: closed(2, 50)},
 		{Name: RowBusy, What: "closed loop, 4 connections × 99 tunnels", Short: true, run: closed(4, 99)},
 		{Name: "50x8", What: "closed loop, 50 connections × 8 tunnels", Extra: true, run: closed(50, 8)},
-		{Name: "open-5000", What: "open loop, 5,000 requests/s over 8 × 50", Short: true, run: open(8, 50, 5000)},
-		{Name: "churn", What: "a new tunnel for each request, 2 × 25 at a time", Short: true, run: churn(2, 25)},
+		{Name: "open-5000", What: "open loop, 5,000 requests/s over 8 connections × 50 tunnels", Short: true, run: open(8, 50, 5000)},
+		{Name: "churn", What: "a new tunnel for each request, 2 connections × 25 concurrent tunnels", Short: true, run: churn(2, 25)},
 		{Name: "tls-new", What: "a new TLS connection for each request, 8 at a time", Extra: true, run: fresh(8)},
-		{Name: RowNothing, What: "the configuration of one service and nothing under way", Short: true, run: idle(0, 0)},
+		{Name: RowNothing, What: "one service and no traffic", Short: true, run: idle(0, 0)},
 		{Name: RowIdle, What: "100 connections × 99 tunnels, one request on each, then idle", Short: true, run: idle(100, 99)},
 		{Name: "bodies-1MiB", What: "closed loop, bodies of 1 MiB, 2 connections × 8 tunnels", Short: true, run: bodies(2, 8, 1<<20)},
-		{Name: "bodies-0", What: "closed loop, answers without a body, 2 connections × 50 tunnels", Extra: true, run: bodies(2, 50, 0)},
+		{Name: "bodies-0", What: "closed loop, responses without a body, 2 connections × 50 tunnels", Extra: true, run: bodies(2, 50, 0)},
 		{Name: "bodies-16KiB", What: "closed loop, bodies of 16 KiB, 2 connections × 50 tunnels", Extra: true, run: bodies(2, 50, 16<<10)},
 		{
 			Name: "uploads-1MiB", What: "closed loop, requests with bodies of 1 MiB, 2 connections × 8 tunnels", Extra: true,
 			Policy: mesh.Policy{Method: "POST"}, warm: warmUpload, run: uploads(2, 8, 1<<20),
 		},
-		{Name: "downloads", What: "eight bodies of 150 MB at once", run: downloads(8, 150_000_000, 0)},
-		{Name: "downloads-slow", What: "eight bodies of 150 MB at once, each read at 25 MB/s", run: downloads(8, 150_000_000, 25_000_000)},
+		{Name: "downloads", What: "eight concurrent 150 MB downloads", run: downloads(8, 150_000_000, 0)},
+		{Name: "downloads-slow", What: "eight concurrent 150 MB downloads, each read at 25 MB/s", run: downloads(8, 150_000_000, 25_000_000)},
 	}
 	// As many at a time as in 2x50: the fewer they are, the more of the CPU is wake-ups, whose number depends on chance, and what
 	// is wanted is a difference of one microsecond. Envoy takes milliseconds for a request at 10,000, so a hundred of them more or
 	// less fall into a window; its figure is as good as that.
 	for _, n := range []int{1, 100, 1000, 10_000} {
 		rows = append(rows, Row{
-			Name: "policies-" + strconv.Itoa(n), What: fmt.Sprintf("closed loop, 2 × 50, %d policies by method, path and client, of which the last matches", n),
+			Name: "policies-" + strconv.Itoa(n), What: fmt.Sprintf("closed loop, 2 × 50, %d policies on method, path and client; the last one matches", n),
 			Policy: mesh.Policy{Count: n, Principal: true}, Extra: n != 1 && n != 10_000, run: closed(2, 50),
 		})
 	}

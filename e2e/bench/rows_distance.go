@@ -25,7 +25,7 @@ const (
 // distanceRows have a client that is 20 ms away and back from the proxy, and for comparison just as far from the pod, with no waypoint between them. Each body
 // goes over a connection of its own, whose windows have to grow first.
 func distanceRows() []Row {
-	what := fmt.Sprintf("a body of %d MB %%s over a link of 1 Gbit/s and 20 ms there and back, on a new connection", farBody/1_000_000)
+	what := fmt.Sprintf("a body of %d MB %%s over a 1 Gbit/s link with a 20 ms round trip, on a new connection", farBody/1_000_000)
 	return []Row{
 		{
 			Name: RowFarUp, What: fmt.Sprintf(what, "from the client"), Short: true, Policy: mesh.Policy{Method: "POST"}, warm: warmUpload,

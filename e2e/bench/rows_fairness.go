@@ -29,8 +29,8 @@ func fairnessRows() []Row {
 	small := fmt.Sprintf("open loop, %d requests/s over 1 connection × %d tunnels", smallRate, smallTunnels)
 	return []Row{
 		{Name: RowAlone, What: small, run: beside(nil)},
-		{Name: RowStalled, What: small + ", and on it ten answers of 100 MB that nobody reads", run: beside((*load.Tunnel).Hold)},
-		{Name: "small-flowing", What: small + ", and on it ten answers of 100 MB that are read at 10 MB/s each", run: beside(
+		{Name: RowStalled, What: small + ", plus ten stalled 100 MB downloads", run: beside((*load.Tunnel).Hold)},
+		{Name: "small-flowing", What: small + ", plus ten 100 MB downloads at 10 MB/s each", run: beside(
 			func(t *load.Tunnel, r *load.Request) error {
 				r.Rate = hugeRate
 				return t.Do(r) // it ends with its connection, before it has all
@@ -97,7 +97,7 @@ func (s *session) stillServed(t *load.Tunnel) error {
 			}
 		case <-time.After(patience):
 			return &LeftOut{Row: s.sample.Row, Subject: s.sample.Subject, Reason: fmt.Sprintf(
-				"once the huge answers have used up the connection's window, a small request has no answer within %v", patience)}
+				"the stalled downloads fill the connection's window, and small requests get no response within %v", patience)}
 		}
 	}
 	return nil

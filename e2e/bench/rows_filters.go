@@ -26,17 +26,17 @@ import (
 // filterRows have a filter that people add to a waypoint themselves. What it costs is the difference from 2x50.
 func filterRows() []Row {
 	return []Row{
-		{Name: "lua-2x50", What: "as 2x50, with a Lua script that reads one header of each request and sets another", filter: useLua, run: closed(2, 50)},
+		{Name: "lua-2x50", What: "like 2x50, with a Lua script that reads one request header and sets another", filter: useLua, run: closed(2, 50)},
 		{
-			Name: "buffer-2x50", What: "as 2x50, but each request is a POST with a body of 500 bytes, which the buffer filter holds until it is whole, to refuse bodies above a limit",
+			Name: "buffer-2x50", What: "like 2x50, with 500-byte POST bodies that pass through the buffer filter",
 			Policy: mesh.Policy{Method: "POST"}, filter: useBuffer, warm: warmBuffer, run: closed(2, 50),
 		},
 		{
-			Name: "ext-proc-2x50", What: "as 2x50, with an external processor (ext_proc): a gRPC server beside the load gets the headers of each request and adds one",
+			Name: "ext-proc-2x50", What: "like 2x50, with an external processor (ext_proc) that adds a request header",
 			filter: useProcessor, run: closed(2, 50),
 		},
 		{
-			Name: "wasm-2x50", What: "as 2x50, with a Wasm plugin written in Rust, which reads one header of each request and adds another, and is called for each part of the answer too",
+			Name: "wasm-2x50", What: "like 2x50, with a Rust Wasm plugin that reads and adds a request header and sees the response",
 			filter: useWasm, run: closed(2, 50),
 		},
 	}

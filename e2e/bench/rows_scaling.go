@@ -19,7 +19,7 @@ const costlyPolicies = 1500
 // scalingRows load one HBONE connection, on one processor and on two.
 func scalingRows() []Row {
 	return []Row{{
-		Name: RowScaling, What: fmt.Sprintf("closed loop, 1 connection × 99 tunnels, %d policies by path templates that are tried one by one", costlyPolicies),
+		Name: RowScaling, What: fmt.Sprintf("closed loop, 1 connection × 99 tunnels, %d path template policies that cannot be indexed", costlyPolicies),
 		Short: true, measure: onTwo, Policy: mesh.Policy{Count: costlyPolicies, Templates: true},
 		run: func(ctx context.Context, s *session) error {
 			cs, err := s.dial(ctx, 1)

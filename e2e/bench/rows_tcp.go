@@ -14,14 +14,14 @@ import (
 func tcpRows() []Row {
 	row := func(name, what string, run func(context.Context, *session) error) Row {
 		return Row{
-			Name: name, What: "a TCP port: messages of 500 bytes that are echoed, " + what, Port: mesh.TCP, Policy: mesh.Policy{Principal: true},
+			Name: name, What: "TCP echo with 500-byte messages, " + what, Port: mesh.TCP, Policy: mesh.Policy{Principal: true},
 			warm: warmTCP, run: run,
 		}
 	}
 	return []Row{
 		row("l4", "closed loop, 2 connections × 50 tunnels", echoes(2, 50, load.Echoes)),
 		row("l4-4x99", "closed loop, 4 connections × 99 tunnels", echoes(4, 99, load.Echoes)),
-		row("l4-5000", "open loop, 5,000 messages/s over 8 × 50",
+		row("l4-5000", "open loop, 5,000 messages/s over 8 connections × 50 tunnels",
 			echoes(8, 50, func(ctx context.Context, ts []*load.Tunnel, message []byte, w load.Window) (*load.Result, error) {
 				return load.OpenEchoes(ctx, ts, message, 5000, w)
 			})),

@@ -27,9 +27,9 @@ func telemetryRows() []Row {
 	}
 	return append(rows,
 		Row{
-			Name: RowSilent, What: "as 2x50, without the metrics that istiod has on by default: no telemetry at all", Silent: true, run: closed(2, 50),
+			Name: RowSilent, What: "like 2x50, with all telemetry off, including Istio's default metrics", Silent: true, run: closed(2, 50),
 		}, Row{
-			Name: RowTold, What: "as 2x50, with metrics, an access log in Istio's default format, and a span of one request in a hundred",
+			Name: RowTold, What: "like 2x50, with metrics, Istio's default access log and 1% tracing",
 			AccessLog: true, Tracing: true, Sampled: 1, run: closed(2, 50),
 		})
 }

@@ -26,7 +26,7 @@ const RowTokens = "jwt-2x50"
 
 func tokenRows() []Row {
 	return []Row{{
-		Name: RowTokens, What: "as 2x50, with a RequestAuthentication: each request has the same RS256 token, which was seen before", Short: true,
+		Name: RowTokens, What: "like 2x50, with a RequestAuthentication and the same RS256 token in every request", Short: true,
 		Tokens: true, warm: warmTokens, run: closed(2, 50),
 	}}
 }

@@ -14,7 +14,7 @@ import (
 // wrkRows are loaded by wrk. With a real ztunnel in the variable GOWAYPOINT_LAB_ZTUNNEL, and as root, that is what carries its connections.
 func wrkRows() []Row {
 	return []Row{{
-		Name: "wrk", What: "wrk -t4 -c200 through an HBONE entry, each of its connections in a tunnel of its own", run: runWrk,
+		Name: "wrk", What: "wrk -t4 -c200, with one HBONE tunnel per connection", run: runWrk,
 	}}
 }
 

@@ -41,45 +41,45 @@ const Slack = 1.0 / 3
 // Targets returns them all, in the order of the table.
 func Targets() []Target {
 	return []Target{
-		cpuRatio("CPU per request, 4 × 99 closed", "4x99", 1.0/10),
-		cpuRatio("CPU per request, 2 × 50 closed", "2x50", 1.0/8),
+		cpuRatio("CPU per request, 396 concurrent requests", "4x99", 1.0/10),
+		cpuRatio("CPU per request, 100 concurrent requests", "2x50", 1.0/8),
 		{
-			What: "CPU per request with 10,000 policies, more than with 1", Rows: []string{"policies-1", "policies-10000"}, Unit: UnitMicros, Limit: 1,
+			What: "Extra CPU per request with 10,000 policies instead of 1", Rows: []string{"policies-1", "policies-10000"}, Unit: UnitMicros, Limit: 1,
 			figure: more("policies-10000", "policies-1", Ours), reference: more("policies-10000", "policies-1", Theirs),
 		},
-		cpuRatio("CPU per request, 5,000/s open", "open-5000", 2.0/5),
+		cpuRatio("CPU per request, 5,000 requests/s", "open-5000", 2.0/5),
 		{
-			What: "p99, 5,000/s open, one core", Rows: []string{"open-5000"}, Unit: UnitRatio, Limit: 1.0 / 5, Ratio: true, Unsteady: true,
+			What: "P99 latency at 5,000 requests/s on one core", Rows: []string{"open-5000"}, Unit: UnitRatio, Limit: 1.0 / 5, Ratio: true, Unsteady: true,
 			figure: func(f figures) (float64, bool) { s := f("open-5000", Ours); return s.P99, s.P99 > 0 },
 		},
 		{
-			What: "CPU per request with metrics, access log and 1 % tracing, to all of it off", Rows: []string{RowSilent, RowTold}, Unit: UnitRatio,
+			What: "CPU with metrics, access logs and 1% tracing, relative to no telemetry", Rows: []string{RowSilent, RowTold}, Unit: UnitRatio,
 			Limit: 1.25, Ratio: true, figure: told2silent(Ours), reference: told2silent(Theirs),
 		},
-		cpuRatio("CPU per gRPC unary call inside the tunnel", "grpc", 1.0/6),
+		cpuRatio("CPU per unary gRPC call", "grpc", 1.0/6),
 		cpuRatio("CPU per request, each with a new tunnel", "churn", 1.0/6),
-		cpuRatio("CPU per request with an RS256 token that was seen before", RowTokens, 1.0/5),
+		cpuRatio("CPU per request with a repeated RS256 token", RowTokens, 1.0/5),
 		{
-			What: "throughput per core with bodies of 1 MiB", Rows: []string{"bodies-1MiB"}, Unit: UnitRatio, Limit: 1.3, AtLeast: true, Ratio: true,
+			What: "Throughput per core with 1 MiB bodies", Rows: []string{"bodies-1MiB"}, Unit: UnitRatio, Limit: 1.3, AtLeast: true, Ratio: true,
 			figure: func(f figures) (float64, bool) { s := f("bodies-1MiB", Ours); return ratio(1, s.CPU), s.CPU > 0 },
 		},
 		{
-			What: "one HBONE connection, policies of about 100 µs: throughput on 2 cores to that on 1", Rows: []string{RowScaling}, Unit: UnitRatio,
+			What: "Speedup from 1 to 2 cores, with one HBONE connection and expensive policies", Rows: []string{RowScaling}, Unit: UnitRatio,
 			Limit: 1.7, AtLeast: true, Ratio: true, figure: scaling(Ours), reference: scaling(Theirs),
 		},
 		{
-			What: "p99 of small requests beside ten stalled downloads on the same connection, to that without them", Rows: []string{RowAlone, RowStalled},
+			What: "P99 latency with ten stalled downloads on the connection, relative to none", Rows: []string{RowAlone, RowStalled},
 			Unit: UnitRatio, Limit: 2, Ratio: true, figure: stalled2alone(Ours), reference: stalled2alone(Theirs),
 		},
-		distance("50 MB from a client 20 ms away, to the time without a waypoint", RowFarUp),
-		distance("50 MB to a client 20 ms away, to the time without a waypoint", RowFarDown),
-		memory("resident memory, idle", RowNothing, 30e6, UnitBytes, func(s *Sample) int64 { return s.Memory.Resident }),
-		memory("… of it anonymous", RowNothing, 15<<20, UnitMebi, func(s *Sample) int64 { return s.Memory.Anonymous }),
-		memory("resident memory, 9,900 idle tunnels", RowIdle, 100e6, UnitBytes, func(s *Sample) int64 { return s.Memory.Resident }),
-		memory("peak memory, eight bodies of 150 MB", "downloads", 100e6, UnitBytes, func(s *Sample) int64 { return s.Memory.Peak }),
-		memory("… read slowly", "downloads-slow", 100e6, UnitBytes, func(s *Sample) int64 { return s.Memory.Peak }),
+		distance("Time to upload 50 MB over a 20 ms round trip, relative to no waypoint", RowFarUp),
+		distance("Time to download 50 MB over a 20 ms round trip, relative to no waypoint", RowFarDown),
+		memory("Resident memory when idle", RowNothing, 30e6, UnitBytes, func(s *Sample) int64 { return s.Memory.Resident }),
+		memory("Anonymous memory when idle", RowNothing, 15<<20, UnitMebi, func(s *Sample) int64 { return s.Memory.Anonymous }),
+		memory("Resident memory with 9,900 idle tunnels", RowIdle, 100e6, UnitBytes, func(s *Sample) int64 { return s.Memory.Resident }),
+		memory("Peak memory with eight 150 MB downloads", "downloads", 100e6, UnitBytes, func(s *Sample) int64 { return s.Memory.Peak }),
+		memory("Peak memory with eight slow 150 MB downloads", "downloads-slow", 100e6, UnitBytes, func(s *Sample) int64 { return s.Memory.Peak }),
 		{
-			What: "10,000 services: from start to ready", Rows: []string{RowServices}, Unit: UnitRatio, Limit: 1.0 / 5, Ratio: true,
+			What: "Startup time with 10,000 services", Rows: []string{RowServices}, Unit: UnitRatio, Limit: 1.0 / 5, Ratio: true,
 			figure: func(f figures) (float64, bool) {
 				a, b := f(RowServices, Ours), f(RowServices, Theirs)
 				v := paired(a.samples, b.samples, func(a, b *Sample) float64 { return ratio(a.ReadySeconds, b.ReadySeconds) })
@@ -87,25 +87,25 @@ func Targets() []Target {
 			},
 		},
 		{
-			What: "… resident memory", Rows: []string{RowServices}, Unit: UnitRatio, Limit: 1.0 / 4, Ratio: true,
+			What: "Resident memory with 10,000 services", Rows: []string{RowServices}, Unit: UnitRatio, Limit: 1.0 / 4, Ratio: true,
 			figure: func(f figures) (float64, bool) { s := f(RowServices, Ours); return s.Memory, s.Memory > 0 },
 		},
 		{
-			What: "… one endpoint changed, until it is in force", Rows: []string{RowServices}, Unit: UnitMillis, Limit: 5,
+			What: "Time to apply an endpoint change with 10,000 services", Rows: []string{RowServices}, Unit: UnitMillis, Limit: 5,
 			figure: func(f figures) (float64, bool) {
 				m := f(RowServices, Ours).Median.EndpointMillis
 				return m, m > 0
 			},
 		},
 		{
-			What: "… one service added, until it answers", Rows: []string{RowServices}, Unit: UnitMillis, Limit: 100,
+			What: "Time to add a service to 10,000 services", Rows: []string{RowServices}, Unit: UnitMillis, Limit: 100,
 			figure: func(f figures) (float64, bool) {
 				m := f(RowServices, Ours).Median.ServiceMillis
 				return m, m > 0
 			},
 		},
 		{
-			What: "allocations per HTTP/1.1 request", Rows: []string{RowBusy}, Unit: UnitPerReq, Limit: 2,
+			What: "Allocations per HTTP/1.1 request", Rows: []string{RowBusy}, Unit: UnitPerReq, Limit: 2,
 			figure: func(f figures) (float64, bool) {
 				s := f(RowBusy, Ours)
 				return s.Median.AllocsPerReq, s.Median.CPUMicrosPerReq > 0 && s.Median.AllocsPerReq > 0

@@ -167,7 +167,7 @@ func (r *Report) checkFolders() ([]Result, error) {
 			if err != nil {
 				return nil, err
 			}
-			t := Target{What: fmt.Sprintf("`waypoint authz %s` with a folder of %s", v.Name, policies(n)), Benchmark: "authz " + v.Name, Unit: "sec/op", Most: v.Most[i].Seconds(), Shown: "< " + v.Most[i].String()}
+			t := Target{What: fmt.Sprintf("`waypoint authz %s` with %s", v.Name, policies(n)), Benchmark: "authz " + v.Name, Unit: "sec/op", Most: v.Most[i].Seconds(), Shown: "< " + v.Most[i].String()}
 			out = append(out, Result{t, got, got <= t.Most})
 		}
 	}
@@ -175,14 +175,14 @@ func (r *Report) checkFolders() ([]Result, error) {
 	for _, run := range r.Folders[Folders[1]]["lint"] {
 		most = max(most, float64(run.Memory))
 	}
-	t := Target{What: "… memory of `lint` with the larger one", Benchmark: "authz lint", Unit: "heap-bytes", Most: lintMemory, Shown: "< 500 MB"}
+	t := Target{What: "Memory of `waypoint authz lint` with 20,000 policies", Benchmark: "authz lint", Unit: "heap-bytes", Most: lintMemory, Shown: "< 500 MB"}
 	return append(out, Result{t, most, most <= t.Most}), nil
 }
 
 // folderTable shows how time and memory grow.
 func (r *Report) folderTable() (string, error) {
 	var b strings.Builder
-	fmt.Fprintf(&b, "| `waypoint authz` | %s | %s | times | memory |\n|---|---|---|---|---|\n", policies(Folders[0]), policies(Folders[1]))
+	fmt.Fprintf(&b, "| `waypoint authz` | %s | %s | Time ratio | Memory |\n|---|---|---|---|---|\n", policies(Folders[0]), policies(Folders[1]))
 	for _, v := range Verbs {
 		var took [2]float64
 		for i, n := range Folders {

@@ -65,13 +65,13 @@ func TestReport(t *testing.T) {
 	for _, line := range []string{
 		"| Envoy, without RBAC | 50 µs | 50 µs | 50 µs |\n",
 		"| Envoy | 49 µs | 151 µs | 4.00 ms |\n", // the median of the rounds
-		"| … more than without RBAC | not measurable | 101 µs (1000 ×) | 3.95 ms (38725 ×) |\n",
+		"| Envoy, RBAC only | not measurable | 101 µs (1000 ×) | 3.95 ms (38725 ×) |\n",
 		"| cedar-go | 1 µs (10 ×) | 1 µs (9.9 ×) | 1 µs (9.8 ×) |\n",
 		"| gowaypoint | 100 ns (1 ×) | 101 ns (1 ×) | 102 ns (1 ×) |\n",
-		"| … compiling them | < 1 s | 500.00 ms | met |\n",
-		"| … memory that they keep | < 200 MB | 100 MB | met |\n",
+		"| Time to compile 10,000 policies | < 1 s | 500.00 ms | met |\n",
+		"| Memory retained by 10,000 policies | < 200 MB | 100 MB | met |\n",
 		"| check | 500.00 ms | 3.00 s | 6 | 300 MB |\n",
-		"| `waypoint authz diff` with a folder of 20,000 policies | < 8s | 4.00 s | met |\n",
+		"| `waypoint authz diff` with 20,000 policies | < 8s | 4.00 s | met |\n",
 		"own\n```", "library\n```",
 	} {
 		if !strings.Contains(text.String(), line) {
@@ -90,7 +90,7 @@ func TestCheckFindsWhatIsMissed(t *testing.T) {
 	for _, x := range results {
 		if !x.Met {
 			missed++
-			if x.Benchmark != "Target/decide/set=exact-10000x10" && x.What != "`waypoint authz lint` with a folder of 2,000 policies" {
+			if x.Benchmark != "Target/decide/set=exact-10000x10" && x.What != "`waypoint authz lint` with 2,000 policies" {
 				t.Errorf("%+v", x)
 			}
 		}
