@@ -23,12 +23,12 @@ type outcome struct {
 
 // What clients get beside the status of an answer.
 const (
-	nothing = "nothing"       // for as long as it waits
-	closed  = "a closed end"  // of the connection, or of the tunnel
-	echoed  = "an echo"       // in a TCP session
-	partly  = "part of it"    // an answer that does not end as it should
-	whole   = "all of it"     // a long answer, to the end
-	untold  = "(it has gone)" // a client that has gone gets nothing
+	nothing = "nothing"              // for as long as it waits
+	closed  = "a closed connection"  // of the connection, or of the tunnel
+	echoed  = "an echo"              // in a TCP session
+	partly  = "a truncated response" // an answer that does not end as it should
+	whole   = "the whole response"   // a long answer, to the end
+	untold  = "(disconnected)"       // a client that has gone gets nothing
 )
 
 // patience is how long clients wait.

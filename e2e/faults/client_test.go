@@ -13,11 +13,11 @@ import (
 
 func init() {
 	parties["client"] = party{places: map[string]try{
-		"TLS handshake":         reaches(connecting),
-		"connection":            reaches(answering),
-		"head of a request":     sends("GET / HTTP/1.1\r\nHost: neighbour\r\nX: ", "y\r\n\r\n", "y\x00\r\n\r\n"),
-		"rest of a request":     sends("POST / HTTP/1.1\r\nHost: neighbour\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n", "0\r\n\r\n", "zz\r\n"),
-		"reading a long answer": reads,
+		"TLS handshake":            reaches(connecting),
+		"connection":               reaches(answering),
+		"request headers":          sends("GET / HTTP/1.1\r\nHost: neighbour\r\nX: ", "y\r\n\r\n", "y\x00\r\n\r\n"),
+		"request body":             sends("POST / HTTP/1.1\r\nHost: neighbour\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n", "0\r\n\r\n", "zz\r\n"),
+		"reading a large response": reads,
 	}}
 }
 

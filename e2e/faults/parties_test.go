@@ -22,19 +22,19 @@ type party struct {
 // parties are those of cells.md.
 var parties = map[string]party{
 	"endpoint": {options: options{pods: []string{"pod", "asked", "limited", "long", "session"}}, places: map[string]try{
-		"connection":        at("pod", "pod", "/", connecting),
-		"answer":            inTime,
-		"rest of an answer": at("long", "long", "/long", within),
-		"TCP session":       session,
+		"connection":    at("pod", "pod", "/", connecting),
+		"response":      inTime,
+		"response body": at("long", "long", "/long", within),
+		"TCP session":   session,
 	}},
 	"endpoint outside of the mesh": {options: options{pods: []string{"bare", "asked-bare", "long-bare"}}, places: map[string]try{
-		"connection":        at("bare", "bare", "/", connecting),
-		"answer":            at("asked-bare", "asked-bare", "/", answering),
-		"rest of an answer": at("long-bare", "long-bare", "/long", within),
+		"connection":    at("bare", "bare", "/", connecting),
+		"response":      at("asked-bare", "asked-bare", "/", answering),
+		"response body": at("long-bare", "long-bare", "/long", within),
 	}},
 	"authorization service": {options: options{pods: []string{"asks-grpc", "authz-grpc", "asks-http", "authz-http"}}, places: map[string]try{
-		"verdict, over gRPC": at("authz-grpc", "asks-grpc", "/", answering),
-		"verdict, over HTTP": at("authz-http", "asks-http", "/", answering),
+		"check over gRPC": at("authz-grpc", "asks-grpc", "/", answering),
+		"check over HTTP": at("authz-http", "asks-http", "/", answering),
 	}},
 	"collector": {options: options{pods: []string{"traced-zipkin", "zipkin", "traced-otlp", "otlp", "logged", "log-service"}}, places: map[string]try{
 		"spans, to Zipkin": reports("zipkin", "traced-zipkin"),

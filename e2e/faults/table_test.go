@@ -34,7 +34,7 @@ func readCells(t *testing.T) (cells []cell) {
 			row[i] = strings.TrimSpace(row[i])
 		}
 		switch {
-		case len(row) < 4 || strings.HasPrefix(row[0], "--") || row[0] == "who":
+		case len(row) < 4 || strings.HasPrefix(row[0], "--") || row[0] == "Party":
 		case len(row) == 4 && row[3] != "": // absent, for a reason
 			for f := range strings.SplitSeq(row[2], ", ") {
 				known[row[0]+": "+row[1]+": "+f]++
@@ -66,9 +66,9 @@ func readCells(t *testing.T) (cells []cell) {
 	return cells
 }
 
-// times reads when something happens: "at once", "after 2 s", "after 2 to 6 s".
+// times reads when something happens: "immediately", "after 2 s", "after 2 to 6 s".
 func times(text string) (from, to time.Duration, err error) {
-	if text == "at once" {
+	if text == "immediately" {
 		return 0, atOnce, nil
 	}
 	words := strings.Fields(text)
