@@ -30,7 +30,7 @@ GOLANGCI_VERSION := v2.15.0
 VERSION ?= 0.1.0
 LDFLAGS := -s -w -X github.com/gowaypoint/gowaypoint/extend/program.version=$(VERSION)
 
-.PHONY: env build demo test race e2e fuzz mutants differential lint outdated image release lab soak conformance gateway-api istio-tests record bench bench-full bench-short bench-authz clean
+.PHONY: env build demo test race e2e fuzz mutants differential lint outdated image release lab soak conformance gateway-api istio-tests record bench bench-full bench-short bench-authz screenshot clean
 
 env: ## what builds have in common, for a shell: eval "$(make -s env)"
 	@printf 'export %s=%q\n' GOTOOLCHAIN '$(GOTOOLCHAIN)' CGO_ENABLED '$(CGO_ENABLED)' GOFLAGS "$$GOFLAGS"
@@ -84,6 +84,9 @@ e2e: build ## beside a real istiod, in the test's process, and with pip a real E
 	@# compute: hence -p and -parallel. Beside three others, the longest package comes close to Go's usual ten minutes.
 	cd e2e && WAYPOINT_BINARY=$(CURDIR)/$(BIN)/waypoint go test -count=1 -p 4 -parallel 8 -timeout 30m $(E2E_TAGS) ./...
 	cd e2e/bench/authz && go test $(E2E_TAGS) ./...
+
+screenshot: build ## regenerates docs/images/admin-ui.png from the demo; requires chromium
+	cd e2e/browser && WAYPOINT_BINARY=$(CURDIR)/$(BIN)/waypoint go test -count=1 -run TestScreenshot . -args -screenshot $(CURDIR)/docs/images/admin-ui.png
 
 fuzz: ## the fuzz target whose turn it is, for five minutes; FUZZTIME=seconds, COUNT=n, TARGETS=regexp and more: see e2e/fuzz.sh
 	e2e/fuzz.sh

@@ -80,8 +80,14 @@ func (r *release) documents(ctx context.Context) ([]document, error) {
 // relative is a link of a page to another file of the checkout.
 var relative = regexp.MustCompile(`\]\(([^):#]+)((?:#[^)]*)?)\)`)
 
-// linked has a page link to the files of this release where they are: an archive does not have them.
+// relativeImage matches an image whose file is in the checkout.
+var relativeImage = regexp.MustCompile(`(!\[[^\]]*\])\(([^):#]+)\)`)
+
+// linked rewrites a page's relative links to the release's tag on GitHub,
+// because an archive does not contain the other files. Images need the raw
+// file rather than GitHub's page for it.
 func linked(page []byte, version string) []byte {
+	page = relativeImage.ReplaceAll(page, []byte("$1(https://github.com/gowaypoint/gowaypoint/raw/v"+version+"/$2)"))
 	return relative.ReplaceAll(page, []byte("](https://github.com/gowaypoint/gowaypoint/blob/v"+version+"/$1$2)"))
 }
 

@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -13,12 +14,18 @@ func TestLinked(t *testing.T) {
 	if got != "[a]("+at+"docs/a.md#b) [c](https://example.org/c.md) [d](#d) [e]("+at+"LICENSE)" {
 		t.Error(got)
 	}
+	got = string(linked([]byte("![a](docs/a.png)"), "1.2.3"))
+	if want := "![a](https://github.com/gowaypoint/gowaypoint/raw/v1.2.3/docs/a.png)"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
 	page, err := os.ReadFile("../README.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if text := string(linked(page, "1.2.3")); strings.Contains(text, "](docs/") || strings.Contains(text, "](charts/") {
-		t.Error("links are left that lead nowhere")
+	for _, m := range regexp.MustCompile(`\]\(([^)]+)\)`).FindAllSubmatch(linked(page, "1.2.3"), -1) {
+		if target := string(m[1]); !strings.HasPrefix(target, "https://") && !strings.HasPrefix(target, "#") {
+			t.Errorf("the link to %s is dead in an archive", target)
+		}
 	}
 }
 

@@ -24,13 +24,13 @@ import (
 // demo is `waypoint demo`, with the addresses that it prints.
 type demo struct{ in, admin string }
 
-func startDemo(t *testing.T) demo {
+func startDemo(t *testing.T, flags ...string) demo {
 	t.Helper()
 	binary := os.Getenv("WAYPOINT_BINARY")
 	if binary == "" {
 		t.Fatal("WAYPOINT_BINARY names no waypoint to be looked at: make e2e does")
 	}
-	cmd := exec.Command(binary, "demo", "--listen", "127.0.0.1:0")
+	cmd := exec.Command(binary, append([]string{"demo", "--listen", "127.0.0.1:0"}, flags...)...)
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
