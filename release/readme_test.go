@@ -19,7 +19,7 @@ func TestFirstScreen(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	screen, _, _ := strings.Cut(string(page), "## Put it into a cluster")
+	screen, _, _ := strings.Cut(string(page), "## Performance")
 	for _, want := range []string{"git clone https://github.com/gowaypoint/gowaypoint && cd gowaypoint\nmake demo\n", "\nmake build "} {
 		if !strings.Contains(screen, want) {
 			t.Fatalf("the page does not say %q", want)

@@ -30,8 +30,8 @@ var notHere = map[string]string{
 	"kubectl -n shop wait":                           "it follows helm install",
 	"kubectl label namespace shop":                   "it follows helm install",
 	"kubectl annotate gateway waypoint -n shop sidecar.istio.io/proxyImage=registry.example/": "nobody has that registry; docs/getting-started/kubernetes.md has the same with an image that is here",
+	"kubectl exec deploy/waypoint -- pilot-agent t":                                           "top and tap run until interrupted; cmd/waypoint tests them",
 	"kubectl port-forward":                  "it does not end",
-	"kubectl exec deploy/waypoint -- pilot": "top and tap do not end; cmd/waypoint tests them",
 	"kubectl logs deploy/waypoint | grep f": "nothing has failed; telemetry/failures compares the page with what is logged",
 	"waypoint apply ":                       "the step about service accounts does this, and the three that belong to it, with an image that is here",
 	"waypoint status ":                      "see waypoint apply",
@@ -44,9 +44,10 @@ var notHere = map[string]string{
 var verdicts = map[string]string{"waypoint preflight": "exit status 1", "waypoint authz ": "exit status 1"}
 
 var (
-	pageFile    = regexp.MustCompile("(?s)This is `([^`]+)`:\n\n```yaml\n(.*?)```")
-	pageCommand = regexp.MustCompile(`^(?:\$ )?((?:helm|istioctl|kind|kubectl|make image|waypoint (?:apply|canary|conformance|delete|status)) .*|make image)$`)
-	pageRequest = regexp.MustCompile(`^kubectl exec -n shop deploy/client -- curl -s -w ' %\{http_code}'(?: -X ([A-Z]+))? http://cart(/\S*)$`)
+	pageManifest = regexp.MustCompile("(?ms)^```yaml[^\n]*\n(apiVersion: .*?)^```$")
+	pageFile     = regexp.MustCompile("(?s)Save (?:this|it) as `([^`]+)`:\n\n```yaml\n(.*?)```")
+	pageCommand  = regexp.MustCompile(`^(?:\$ )?((?:helm|istioctl|kind|kubectl|make image|waypoint (?:apply|canary|conformance|delete|status)) .*|make image)$`)
+	pageRequest  = regexp.MustCompile(`^kubectl exec -n shop deploy/client -- curl -s -w ' %\{http_code}'(?: -X ([A-Z]+))? http://cart(/\S*)$`)
 )
 
 // followsThePage types what docs/getting-started/kubernetes.md says, in its order. What follows a # there has to be in the output.
@@ -90,13 +91,18 @@ func (s *scenario) followsOtherPages(ctx context.Context, t *testing.T, dir stri
 		t.Fatalf("%s %v", out, err)
 	}
 	defer func() { _, _ = s.Shell(ctx, "kubectl config set-context --current --namespace=default") }()
-	for _, page := range append(pages, "../../README.md", "../../charts/waypoint/README.md") {
+	for _, page := range append(pages, "../../README.md", "../../docs/README.md", "../../charts/waypoint/README.md") {
 		if filepath.Base(page) == "kubernetes.md" {
 			continue
 		}
 		text, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)
+		}
+		// The policy guides contain invalid policies on purpose, and TestConsole
+		// in extend/program runs their examples.
+		if !strings.Contains(filepath.Base(page), "polic") {
+			s.validateManifests(ctx, t, dir, string(text))
 		}
 		for _, line := range commandsIn(string(text)) {
 			if command, _, _ := strings.Cut(line, "  # "); !slices.Contains(its, line) { // what follows is a remark
@@ -105,6 +111,17 @@ func (s *scenario) followsOtherPages(ctx context.Context, t *testing.T, dir stri
 		}
 	}
 	return ran
+}
+
+// validateManifests has the API server and istiod's webhook validate a page's
+// example manifests without storing them.
+func (s *scenario) validateManifests(ctx context.Context, t *testing.T, dir, page string) {
+	for _, manifest := range pageManifest.FindAllStringSubmatch(page, -1) {
+		if err := os.WriteFile(filepath.Join(dir, "example.yaml"), []byte(manifest[1]), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		s.follows(ctx, t, dir, "kubectl apply --dry-run=server -f example.yaml", "(server dry run)")
+	}
 }
 
 // follows runs a command until its output has what the page says, or says why not. It returns how many have run.

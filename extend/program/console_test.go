@@ -26,7 +26,9 @@ func TestConsole(t *testing.T) {
 		t.Fatal("no pages", err)
 	}
 	// authz/internal/outside runs the Go guide, and the lab runs the guide that needs a cluster.
-	pages = slices.DeleteFunc(pages, func(page string) bool { return strings.HasSuffix(page, "-in-go.md") || strings.HasSuffix(page, "verify-policy-enforcement.md") })
+	pages = slices.DeleteFunc(pages, func(page string) bool {
+		return strings.HasSuffix(page, "-in-go.md") || strings.HasSuffix(page, "verify-policy-enforcement.md")
+	})
 	for _, file := range slices.Concat(fixtures, pages, []string{"testdata/preflight.txt", "../../README.md"}) {
 		t.Run(filepath.Base(file), func(t *testing.T) {
 			consoletest.Run(t, file, "waypoint", func(args []string, stdin io.Reader, stdout, stderr io.Writer) int {

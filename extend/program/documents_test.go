@@ -4,7 +4,6 @@ import (
 	"context"
 	"net/http"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -47,16 +46,12 @@ var (
 
 // Every command of the documents is run by a test. `waypoint demo` is run here, and the requests after it are sent to it.
 func TestCommandsOfDocuments(t *testing.T) {
-	pages, err := filepath.Glob("../../docs/*/*.md")
-	if err != nil || len(pages) == 0 {
-		t.Fatal("no pages", err)
-	}
 	policy, err := os.ReadFile("internal/demo/default/policy.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
 	texts := map[string]string{}
-	for _, page := range append(pages, "../../README.md", "../../CONTRIBUTING.md", "../../charts/waypoint/README.md") {
+	for _, page := range allPages(t) {
 		text, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)

@@ -65,7 +65,7 @@ func TestAskedWhileItStarts(t *testing.T) {
 }
 
 // fromPages are the manifests that a page has its readers save.
-var fromPages = regexp.MustCompile("(?s)This is `([^`]+)`:\n\n```yaml\n(.*?)```")
+var fromPages = regexp.MustCompile("(?s)Save (?:this|it) as `([^`]+)`:\n\n```yaml\n(.*?)```")
 
 // Manifests are taken as they are for a cluster, and the greeting shows requests that they answer as it says.
 func TestManifestsOfACluster(t *testing.T) {
