@@ -21,7 +21,7 @@ func TestWrite(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{
-		"\n| MESH-HTTP | 1 of 3 | 0 of 0 | 2 of 3 | 0 of 0 |\n", "all but MeshConsumerRoute. Envoy fails as well: MeshPorts.\n\n|",
+		"\n| MESH-HTTP | 1 of 3 | 0 of 0 | 2 of 3 | 0 of 0 |\n", "all except MeshConsumerRoute. These tests fail with both proxies: MeshPorts.\n\n|",
 		"\n| MeshFrontend | Mesh rules should only apply to the associated frontend | fails | not run |\n",
 	} {
 		if !strings.Contains(page, want) {

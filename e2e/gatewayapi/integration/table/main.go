@@ -83,7 +83,7 @@ const notRun = "not run" // it is new, or the run was cut short
 // table has a row for each test that was run, and one for each reason why others are left out.
 func table(tests []string, ours, envoy map[string]string) string {
 	var b strings.Builder
-	b.WriteString("\n| test | this waypoint | Envoy |\n|---|---|---|\n")
+	b.WriteString("\n| Test | gowaypoint | Envoy |\n|---|---|---|\n")
 	reasons := map[string][]string{}
 	for _, test := range tests {
 		switch why := integration.LeftOut(test); {
@@ -95,7 +95,7 @@ func table(tests []string, ours, envoy map[string]string) string {
 			fmt.Fprintf(&b, "| %s | %s | %s |\n", test, cmp.Or(ours[test], notRun), cmp.Or(envoy[test], notRun))
 		}
 	}
-	b.WriteString("\n| left out, since | |\n|---|---|\n")
+	b.WriteString("\n| Why the test is not run | Tests |\n|---|---|\n")
 	for _, why := range slices.Sorted(maps.Keys(reasons)) {
 		fmt.Fprintf(&b, "| %s | %s |\n", why, strings.Join(reasons[why], ", "))
 	}
