@@ -84,9 +84,9 @@ func TestManifestsOfACluster(t *testing.T) {
 		files map[string]string
 		want  []string // lines of the greeting
 	}{
-		"the demo's own":          {nil, []string{"allowed +curl http", "refused +curl -X POST http", "as another service account +curl -H 'x-demo-as: default/admin'"}},
+		"the demo's own":                     {nil, []string{"allowed +curl http", "refused +curl -X POST http", "as another service account +curl -H 'x-demo-as: default/admin'"}},
 		"docs/getting-started/kubernetes.md": {started, []string{"service +cart.shop", "allowed +curl http", "refused +curl -X POST"}},
-		"its Service alone":       {map[string]string{"shop.yaml": started["shop.yaml"]}, []string{"service +cart.shop"}},
+		"its Service alone":                  {map[string]string{"shop.yaml": started["shop.yaml"]}, []string{"service +cart.shop"}},
 		"a policy for a Gateway by its name": {map[string]string{"gateway.yaml": `
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
