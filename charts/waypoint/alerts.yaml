@@ -1,4 +1,5 @@
-# Alerts about gowaypoint: the spec of the chart's PrometheusRule, and a file for rule_files of Prometheus. What each is about, and what to do: docs/guides/alerts.md.
+# Alerting rules for gowaypoint. The chart uses this file as the spec of its PrometheusRule.
+# You can also list it in Prometheus's rule_files. The runbooks are in docs/guides/alerts.md.
 groups:
 - name: gowaypoint
   rules:
@@ -7,53 +8,53 @@ groups:
     for: 1m
     labels: {severity: critical}
     annotations:
-      summary: "{{ $labels.namespace }}/{{ $labels.pod }} answers 500 for part of its configuration"
+      summary: "{{ $labels.namespace }}/{{ $labels.pod }} is failing requests with status 500 because part of its configuration is invalid or unsupported"
   - alert: WaypointConfigurationBehind
     expr: max by (namespace, pod, part) (waypoint_config_behind_seconds{serves="last_good"}) > 60
     labels: {severity: warning}
     annotations:
-      summary: "{{ $labels.namespace }}/{{ $labels.pod }} serves an old version of {{ $labels.part }}: the newest cannot be honoured"
+      summary: "{{ $labels.namespace }}/{{ $labels.pod }} is using an old version of {{ $labels.part }} because the latest is invalid or unsupported"
   - alert: WaypointWithoutIstiod
     expr: waypoint_problems{problem="istiod_away"} > 0
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "{{ $labels.namespace }}/{{ $labels.pod }} gets no configuration from istiod"
+      summary: "{{ $labels.namespace }}/{{ $labels.pod }} cannot reach istiod and is not receiving configuration updates"
   - alert: WaypointCertificateEnds
     expr: waypoint_problems{problem="certificate"} > 0
     for: 1m
     labels: {severity: critical}
     annotations:
-      summary: "{{ $labels.namespace }}/{{ $labels.pod }} has no certificate, or one that ends and is not renewed"
+      summary: "{{ $labels.namespace }}/{{ $labels.pod }} has no workload certificate, or its certificate expires soon and has not been renewed"
   - alert: WaypointRefusesClients
     expr: waypoint_problems{problem="clients_refused"} > 0
     for: 1m
     labels: {severity: critical}
     annotations:
-      summary: "Connections to {{ $labels.namespace }}/{{ $labels.pod }} fail over certificates: it and its clients trust different CAs"
+      summary: "Connections to {{ $labels.namespace }}/{{ $labels.pod }} fail certificate verification; the waypoint and its clients may trust different CAs"
   - alert: WaypointPortClosed
     expr: waypoint_problems{problem="port_closed"} > 0
     for: 1m
     labels: {severity: critical}
     annotations:
-      summary: "{{ $labels.namespace }}/{{ $labels.pod }} cannot open a port that istiod wants"
+      summary: "{{ $labels.namespace }}/{{ $labels.pod }} cannot open a listener port that istiod configured"
   - alert: WaypointServiceDown
     expr: waypoint_problems{problem="service_down"} > 0
     for: 2m
     labels: {severity: warning}
     annotations:
-      summary: "A service that {{ $labels.namespace }}/{{ $labels.pod }} asks about requests gives no answer: authorization, rate limits, or keys of tokens"
+      summary: "{{ $labels.namespace }}/{{ $labels.pod }} cannot reach an external authorization service, rate limit service or JWKS endpoint"
   - alert: WaypointNearMemoryLimit
     expr: waypoint_heap_bytes > 0.9 * waypoint_memory_limit_bytes or rate(waypoint_hbone_streams_overload_total[5m]) > 0
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "{{ $labels.namespace }}/{{ $labels.pod }} is short of memory"
+      summary: "{{ $labels.namespace }}/{{ $labels.pod }} is close to its memory limit"
   - alert: WaypointNearDescriptorLimit
     expr: rate(waypoint_connections_without_descriptor_total[5m]) > 0
     labels: {severity: critical}
     annotations:
-      summary: "{{ $labels.namespace }}/{{ $labels.pod }} refuses connections: too many files are open"
+      summary: "{{ $labels.namespace }}/{{ $labels.pod }} is rejecting connections because it is close to its open file limit"
   - alert: WaypointEndpointsFail
     expr: >-
       sum by (destination_service_namespace, destination_service_name) (rate(istio_requests_total{reporter="waypoint",response_flags=~".*(UF|UC|UH|UT|URX|NC|UPE|UR|LR|DF).*"}[5m]))
@@ -61,13 +62,13 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "More than 1 % of the requests to {{ $labels.destination_service_name }}.{{ $labels.destination_service_namespace }} get no answer from a pod, or none that is HTTP"
+      summary: "More than 1% of requests to {{ $labels.destination_service_name }}.{{ $labels.destination_service_namespace }} get no valid HTTP response from an endpoint"
   - alert: WaypointCannotDecide
     expr: sum by (namespace, pod, cause) (rate(waypoint_failures_total{cause=~"authorization_service|token_keys_missing|rate_limit_service"}[5m])) > 0
     for: 2m
     labels: {severity: critical}
     annotations:
-      summary: "{{ $labels.namespace }}/{{ $labels.pod }} refuses requests because nobody answers whether they may pass ({{ $labels.cause }})"
+      summary: "{{ $labels.namespace }}/{{ $labels.pod }} is rejecting requests because an authorization service, rate limit service or JWKS endpoint is unavailable ({{ $labels.cause }})"
   - alert: WaypointTelemetryLost
     expr: >-
       sum by (namespace, pod) (rate(waypoint_access_log_dropped_total[5m]) + rate(waypoint_access_log_errors_total[5m])
@@ -76,4 +77,4 @@ groups:
     for: 5m
     labels: {severity: warning}
     annotations:
-      summary: "{{ $labels.namespace }}/{{ $labels.pod }} loses log lines or spans"
+      summary: "{{ $labels.namespace }}/{{ $labels.pod }} is dropping access log entries or spans"

@@ -168,7 +168,7 @@ func TestPage(t *testing.T) {
 	shows(ctx, t, "#services tr.open", "healthy")
 	shows(ctx, t, "#services tr.open", "curl.default")
 	shows(ctx, t, "#honoured", "onfiguration")
-	shows(ctx, t, "#problems", "No ALLOW policy lets these requests through")
+	shows(ctx, t, "#problems", "Requests are denied because no ALLOW policy matches")
 	if list := mistakes(); len(list) > 0 {
 		t.Errorf("scripts failed: %q", list)
 	}

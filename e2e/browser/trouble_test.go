@@ -26,12 +26,12 @@ func trouble(t *testing.T) map[string]string {
 		if i < 40 {
 			services[i]["endpoints"], services[i]["healthy"] = 0, 0
 			failures = append(failures, fields{
-				"cause": "no_endpoints", "service": host, "cluster": "outbound|80||" + host, "reason": fmt.Sprint("Service ", host, " has no endpoint"), "look_at": "selector of the Service",
+				"cause": "no_endpoints", "service": host, "cluster": "outbound|80||" + host, "reason": fmt.Sprint("Service ", host, " has no endpoints"), "look_at": "Check the selector of the Service.",
 				"request": "GET /", "source": "spiffe://cluster.local/ns/default/sa/sleep", "last": at, "count": 7,
 			})
 		}
 	}
-	failures = append(failures, fields{"cause": "bad_answer", "service": services[50]["host"], "reason": "pod api-50 gave an answer that is no valid HTTP", "last": at, "count": 3})
+	failures = append(failures, fields{"cause": "bad_answer", "service": services[50]["host"], "reason": "invalid HTTP response from pod api-50", "last": at, "count": 3})
 	text := func(v any) string {
 		b, err := json.Marshal(v)
 		if err != nil {
@@ -42,7 +42,7 @@ func trouble(t *testing.T) map[string]string {
 	return map[string]string{
 		"/services": text(services),
 		"/top": text(fields{
-			"at": at, "since": at.Add(-time.Hour), "state": "LIVE", "control": fields{"connected": true}, "failures": failures, "causes": fields{"no_endpoints": "no pod belongs to the Service, or none is ready"},
+			"at": at, "since": at.Add(-time.Hour), "state": "LIVE", "control": fields{"connected": true}, "failures": failures, "causes": fields{"no_endpoints": "the Service has no ready pods"},
 			// One that was refused has no duration, and an older waypoint has null for it.
 			"routes": []fields{{"service": services[59]["host"], "port": 80, "route": "default", "requests": 1, "errors": 0, "denied": 1, "durations": nil}}, "policies": nil,
 		}),
@@ -59,8 +59,8 @@ func TestTrouble(t *testing.T) {
 		scheme        string
 	}{{1280, 800, "light"}, {1280, 800, "dark"}, {390, 844, "light"}, {390, 844, "dark"}} {
 		do(ctx, t, chromedp.EmulateViewport(c.width, c.height), colours(c.scheme), chromedp.Navigate(address))
-		shows(ctx, t, "#verdict", "41 of 60 services fail, for 2 reasons")
-		shows(ctx, t, "#problems", "no pod belongs to the Service, or none is ready")
+		shows(ctx, t, "#verdict", "41 of 60 services are failing (2 causes)")
+		shows(ctx, t, "#problems", "the Service has no ready pods")
 		shows(ctx, t, "#services", "team0-api-00")
 		if n := evaluate[int](ctx, t, `document.querySelectorAll("#problems details").length`); n != 2 {
 			t.Errorf("%d causes", n)
@@ -90,14 +90,14 @@ func TestMissingParts(t *testing.T) {
 	answers["/census"], answers["/certs"] = "", `{}`
 	ctx, _ := browser(t)
 	do(ctx, t, chromedp.Navigate(withAnswers(t, startDemo(t), answers)))
-	shows(ctx, t, "#silent", "/census?format=json does not answer: it is out of order")
-	shows(ctx, t, "#verdict", "41 of 60 services fail")
+	shows(ctx, t, "#silent", "Failed to load /census?format=json: it is out of order")
+	shows(ctx, t, "#verdict", "41 of 60 services are failing")
 	shows(ctx, t, "#services", "team0-api-00")
 
 	answers = map[string]string{"/services": `null`, "/top": `{"at":"2026-01-01T00:00:00Z","since":"2026-01-01T00:00:00Z"}`, "/census": `{}`, "/certs": `null`}
 	do(ctx, t, chromedp.Navigate(withAnswers(t, startDemo(t), answers)))
-	shows(ctx, t, "#verdict", "Nothing fails")
-	shows(ctx, t, "#more-services", "There are no services.")
+	shows(ctx, t, "#verdict", "No failures")
+	shows(ctx, t, "#more-services", "No services use this waypoint.")
 }
 
 // While figures change, what somebody has selected stays selected, and the keyboard stays where it is.
@@ -161,14 +161,14 @@ func picture(ctx context.Context, t *testing.T, name string) {
 
 // What is wrong with the waypoint itself comes before what fails behind it, with who has to act, and is not counted among the services.
 func TestTroubleOfTheWaypoint(t *testing.T) {
-	const refused = `{"kind":"clients_refused","reason":"clients refuse the certificate of this waypoint","look_at":"the mesh's root certificate","error":"bad certificate","affects":"client 10.0.0.7","serves":"nobody","since":"2026-01-01T00:00:00Z"}`
+	const refused = `{"kind":"clients_refused","reason":"clients reject the waypoint's certificate","look_at":"Check the root certificate.","error":"bad certificate","affects":"client 10.0.0.7","serves":"nobody","since":"2026-01-01T00:00:00Z"}`
 	answers := map[string]string{"/top": `{"at":"2026-01-01T00:01:00Z","since":"2026-01-01T00:00:00Z","state":"LIVE","control":{"connected":true},"problems":[` + refused + `]}`}
 	address := withAnswers(t, startDemo(t), answers)
 	ctx, mistakes := browser(t)
 	do(ctx, t, chromedp.Navigate(address))
-	shows(ctx, t, "#verdict", "No service fails, and the waypoint itself has a problem")
+	shows(ctx, t, "#verdict", "No services are failing, but the waypoint has a problem")
 	do(ctx, t, chromedp.Click(chromedp.CSS("#problems summary")))
-	for _, text := range []string{"clients refuse the certificate of this waypoint", "Look at: the mesh's root certificate", "client 10.0.0.7", "Since "} {
+	for _, text := range []string{"clients reject the waypoint's certificate", "Check the root certificate.", "client 10.0.0.7", "Since "} {
 		shows(ctx, t, "#problems", text)
 	}
 	picture(ctx, t, "waypoint.png")

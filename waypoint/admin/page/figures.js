@@ -67,7 +67,7 @@ export function problemsOf(now, before, traffic) {
     const shown = current.length ? current : all;
     const reasons = [...new Set(shown.map(f => f.reason))];
     return /** @type {Problem} */ ({
-      cause, denial: false, now: current.length > 0, title: reasons.length === 1 ? reasons[0] : now.causes?.[cause] || cause, lookAt: shown[0].look_at || 'the service',
+      cause, denial: false, now: current.length > 0, title: reasons.length === 1 ? reasons[0] : now.causes?.[cause] || cause, lookAt: shown[0].look_at || 'Check the service.',
       rate: before ? all.reduce((sum, f) => sum + f.count - (failed.get(key(f)) || 0), 0) / seconds : 0, count: all.reduce((sum, f) => sum + f.count, 0),
       services: [...new Set(shown.map(f => f.service || '').filter(Boolean))].sort(), details: reasons.length === 1 ? [] : reasons, last: shown[0],
     });
@@ -77,7 +77,7 @@ export function problemsOf(now, before, traffic) {
 
 /** The waypoint's own trouble. Parts of the configuration have a place of their own on the page. @param {Top} now @returns {Problem[]} */
 const ownOf = now => (now.problems || []).filter(p => !p.kind.startsWith('config_')).map(p => ({
-  cause: `${p.kind} ${p.reason} ${p.affects || ''}`, denial: false, now: true, title: p.reason, lookAt: p.look_at || "the waypoint's log", rate: 0, count: 0, services: [],
+  cause: `${p.kind} ${p.reason} ${p.affects || ''}`, denial: false, now: true, title: p.reason, lookAt: p.look_at || "Check the waypoint's log.", rate: 0, count: 0, services: [],
   details: /** @type {string[]} */ ([p.affects, p.error].filter(Boolean)), own: p,
 }));
 
@@ -93,14 +93,14 @@ function denialsOf(now, before, traffic) {
   const busy = rates.filter(r => r.rate > 0);
   const who = busy.length ? busy : rates;
   return [{
-    cause: 'denied', denial: true, now: total > 0, title: who.length === 1 ? refuser(who[0].policy) : `${who.length} policies refuse requests`,
-    lookAt: 'the requests, which say what was wanted; the policies', rate: total, count: [...all.values()].reduce((sum, n) => sum + n, 0),
+    cause: 'denied', denial: true, now: total > 0, title: who.length === 1 ? refuser(who[0].policy) : `${who.length} policies are denying requests`,
+    lookAt: 'Show the denied requests to see which condition each one failed, and compare them with the policies.', rate: total, count: [...all.values()].reduce((sum, n) => sum + n, 0),
     services: [...traffic].filter(([, t]) => t.denied > 0).map(([host]) => host).sort(), details: who.length === 1 ? [] : who.map(r => refuser(r.policy)),
   }];
 }
 
 /** @param {string} policy */
-const refuser = policy => !policy || policy === 'none' ? 'No ALLOW policy lets these requests through' : `Policy ${policy} refuses requests`;
+const refuser = policy => !policy || policy === 'none' ? 'Requests are denied because no ALLOW policy matches' : `Policy ${policy} is denying requests`;
 
 /** The page's first sentence. @param {Top} now @param {Problem[]} problems @param {number} services how many there are @param {Map<string, Traffic>} traffic */
 export function verdictOf(now, problems, services, traffic) {
@@ -108,11 +108,11 @@ export function verdictOf(now, problems, services, traffic) {
   const failing = problems.filter(p => p.now && !p.denial && !p.own), own = problems.filter(p => p.own);
   if (failing.length) {
     const hit = new Set(failing.flatMap(p => p.services)).size;
-    const who = hit ? `${hit} of ${Math.max(services, hit)} service${services === 1 ? '' : 's'} fail${hit === 1 ? 's' : ''}` : 'Requests fail';
-    return {text: `${who}, for ${failing.length} reason${failing.length === 1 ? '' : 's'}`, bad: true};
+    const who = hit ? `${hit} of ${Math.max(services, hit)} service${services === 1 ? '' : 's'} ${hit === 1 ? 'is' : 'are'} failing` : 'Requests are failing';
+    return {text: `${who} (${failing.length} cause${failing.length === 1 ? '' : 's'})`, bad: true};
   }
-  if (own.length) return {text: `No service fails, and the waypoint itself has ${own.length === 1 ? 'a problem' : `${own.length} problems`}`, bad: true};
+  if (own.length) return {text: `No services are failing, but the waypoint has ${own.length === 1 ? 'a problem' : `${own.length} problems`}`, bad: true};
   const requests = [...traffic.values()].reduce((sum, t) => sum + t.requests, 0);
-  if (problems.some(p => p.now && p.denial)) return {text: 'Nothing fails, and policy refuses some requests', bad: false};
-  return {text: requests ? 'Every request gets its answer' : 'Nothing fails; there are no requests at the moment', bad: false};
+  if (problems.some(p => p.now && p.denial)) return {text: 'No failures; some requests are denied by policy', bad: false};
+  return {text: requests ? 'No requests are failing' : 'No failures; no traffic at the moment', bad: false};
 }

@@ -15,8 +15,8 @@ const kept = 200;
 function show(l) {
   const denied = l.verdict === 'denied';
   const bad = denied || !l.status && l.method || (l.status || 0) >= 500;
-  const result = denied ? `✕ denied ${l.status || ''}` : `${bad ? '✕ ' : ''}${l.method ? l.status || 'no answer' : l.flags || 'closed'}`;
-  const why = [denied && l.policy && l.policy !== 'none' ? `policy ${l.policy}` : '', l.reason, l.look_at && `look at ${l.look_at}`, l.grpc_status && `gRPC status ${l.grpc_status}`, l.flags].filter(Boolean).join(': ');
+  const result = denied ? `✕ denied ${l.status || ''}` : `${bad ? '✕ ' : ''}${l.method ? l.status || 'no response' : l.flags || 'closed'}`;
+  const why = [denied && l.policy && l.policy !== 'none' ? `policy ${l.policy}` : '', l.reason, l.look_at, l.grpc_status && `gRPC status ${l.grpc_status}`, l.flags].filter(Boolean).join(' · ');
   const request = make('td', 'text', `${l.method || 'TCP'} ${brief(l.service || '')}:${l.port}${l.path || ''}`);
   request.title = `${l.service} ${l.endpoint || ''}`;
   const client = make('td', '', account(l.client || ''));
@@ -41,17 +41,17 @@ export async function look() {
     const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
     for (let rest = ''; ;) {
       const {done, value} = await reader.read();
-      if (done) throw new Error('the waypoint has ended it');
+      if (done) throw new Error('the waypoint closed the stream');
       const lines = (rest + value).split('\n');
       rest = lines.pop() || '';
       for (const text of lines) {
         const line = /** @type {Line} */ (JSON.parse(text));
         if (line.at) show(line);
-        if (line.at || line.missed) $('tap').textContent = line.missed ? `${line.missed} more were too many to show: narrow it down.` : '';
+        if (line.at || line.missed) $('tap').textContent = line.missed ? `${line.missed} more requests were skipped. Use a filter to narrow the list.` : '';
       }
     }
   } catch (e) {
-    if (!mine.signal.aborted) $('tap').textContent = `Not showing requests: ${e instanceof Error ? e.message : e}`;
+    if (!mine.signal.aborted) $('tap').textContent = `Cannot show live requests: ${e instanceof Error ? e.message : e}`;
   }
 }
 

@@ -18,10 +18,10 @@ let chosen = '';
 
 /** @param {Service} s @param {Set<string>} failing */
 function stateOf(s, failing) {
-  if (failing.has(s.host)) return {rank: 0, text: '✕ fails', kind: 'bad'};
-  if (s.refused?.length) return {rank: 1, text: '✕ refused', kind: 'bad'};
+  if (failing.has(s.host)) return {rank: 0, text: '✕ failing', kind: 'bad'};
+  if (s.refused?.length) return {rank: 1, text: '✕ unsupported config', kind: 'bad'};
   if (!s.endpoints) return {rank: 2, text: '✕ no endpoints', kind: 'bad'};
-  if (s.healthy < s.endpoints) return {rank: 2, text: '! some endpoints are out', kind: 'warn'};
+  if (s.healthy < s.endpoints) return {rank: 2, text: '! some endpoints unhealthy', kind: 'warn'};
   return {rank: 3, text: '✓ ready', kind: 'good'};
 }
 
@@ -42,7 +42,7 @@ export function show(services, failing, traffic, seconds, decided) {
     if (r.open) fill(tr, r.service, traffic.get(r.service.host), seconds, decided);
     else update(tr, r.service, states.get(r.service.host) || stateOf(r.service, failing), traffic.get(r.service.host), seconds);
   });
-  say($('more-services'), list.length > shown ? `… and ${list.length - shown} more: use Find` : list.length ? '' : wanted ? 'No service has that in its name.' : 'There are no services.');
+  say($('more-services'), list.length > shown ? `… and ${list.length - shown} more. Use Search to find them.` : list.length ? '' : wanted ? 'No services match your search.' : 'No services use this waypoint.');
 }
 
 /** @param {Service} s */
@@ -67,7 +67,7 @@ function update(tr, s, state, t, seconds) {
 function opened() {
   const cell = make('td', '');
   cell.colSpan = 8;
-  for (const [part, title] of [['refused', ''], ['policies', 'Policies'], ['routes', 'Routes'], ['endpoints', 'Endpoints'], ['callers', 'Who has called']]) {
+  for (const [part, title] of [['refused', ''], ['policies', 'Policies'], ['routes', 'Routes'], ['endpoints', 'Endpoints'], ['callers', 'Clients']]) {
     if (title) cell.append(make('h3', '', title));
     const list = make('ul', part === 'refused' ? 'bad' : '');
     list.dataset.part = part;
@@ -84,11 +84,11 @@ function fill(tr, s, t, seconds, decided) {
     children(ul, items?.length ? items : none ? [none] : [], i => i.split('\t')[0], () => make('li', ''), (li, i) => say(li, i.replace('\t', '')));
   };
   list('refused', s.refused, '');
-  list('policies', s.policies?.map(p => `${p}\t: ${count(decided.get(p) || 0, 'decision')} since the start`), 'None: whoever reaches the waypoint may call it.');
+  list('policies', s.policies?.map(p => `${p}\t: ${count(decided.get(p) || 0, 'decision')} since startup`), 'None. Any client that can reach the waypoint is allowed.');
   list('routes', s.routes?.map(r => `${r}\t: ${rate((t?.routes.get(r) || 0) / seconds)} requests/s`), 'None.');
-  list('endpoints', s.details?.map(e => `${e.workload || ''} ${e.address} (${e.cluster})\t: ${e.health}, ${e.active} under way, ${count(e.requests, 'request')}, ${count(e.errors, 'error')}`),
-    'None: does its selector match a pod, and is that pod ready?');
-  list('callers', details?.callers, 'Nobody yet, or the metrics have no label for it.');
+  list('endpoints', s.details?.map(e => `${e.workload || ''} ${e.address} (${e.cluster})\t: ${e.health}, ${e.active} in flight, ${count(e.requests, 'request')}, ${count(e.errors, 'error')}`),
+    'None. Check that the Service selector matches a ready pod.');
+  list('callers', details?.callers, 'None yet, or the source labels were removed from the metrics.');
 }
 
 /** Opens a service, or closes it. @param {string} host */
