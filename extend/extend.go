@@ -93,7 +93,7 @@ func Filter[C any](name string, configure func(C) Hooks) Extension {
 
 func extension[C any](name string, configure func(C) *Instance) Extension {
 	if name == "" || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-") != "" {
-		panic(fmt.Sprintf("extend: %q is no name: it may have lower-case letters, digits and hyphens", name))
+		panic(fmt.Sprintf("extend: invalid name %q: must contain only lowercase letters, digits and hyphens", name))
 	}
 	return Extension{name: name, make: func(config []byte) (*Instance, error) {
 		var c C
@@ -104,7 +104,7 @@ func extension[C any](name string, configure func(C) *Instance) Extension {
 				return nil, fmt.Errorf("pluginConfig: %w", err)
 			}
 			if _, err := d.Token(); !errors.Is(err, io.EOF) {
-				return nil, errors.New("pluginConfig: there is more than one value")
+				return nil, errors.New("pluginConfig: unexpected data after the JSON value")
 			}
 		}
 		if v, ok := any(c).(interface{ Validate() error }); ok {

@@ -112,7 +112,7 @@ func ParseFlag(short string) (Flag, error) {
 			return f, nil
 		}
 	}
-	return FlagNone, fmt.Errorf("response flag %q is unknown", short)
+	return FlagNone, fmt.Errorf("unknown response flag %q", short)
 }
 
 // Flags is the set of response flags of one exchange. It remembers the order in which they were set, because that is the

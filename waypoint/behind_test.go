@@ -71,7 +71,7 @@ func TestMistakesAreTold(t *testing.T) {
 		t.Error("no metric tells")
 	}
 	eventually(t, "the log names it once", func() error {
-		if n := strings.Count(log.String(), "serves nobody"); n != 1 {
+		if n := strings.Count(log.String(), "the affected requests fail closed"); n != 1 {
 			return fmt.Errorf("%d times:\n%s", n, log.String())
 		}
 		return nil

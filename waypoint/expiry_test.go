@@ -37,7 +37,7 @@ func TestEndOfTheCertificate(t *testing.T) {
 		t.Errorf("the pod was ready %s before clients began to refuse it", end.Sub(ready))
 	}
 	m.server.Problems().Tell()
-	for _, want := range []string{"level=ERROR", "the workload certificate is not renewed", "ends at "} {
+	for _, want := range []string{"level=ERROR", "the workload certificate has not been renewed", "expires at "} {
 		if !strings.Contains(log.String(), want) {
 			t.Errorf("the log has no %s:\n%s", want, log)
 		}

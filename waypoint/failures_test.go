@@ -43,9 +43,9 @@ func TestWhyItFailed(t *testing.T) {
 				t.Fatal(s)
 			}
 
-			const why = "Service helloworld.default port 5000 has no endpoint: its selector matches no pod, or none of these is ready"
+			const why = "Service helloworld.default port 5000 has no endpoints: its selector matches no ready pod"
 			got := linesOf(t, asked, 3)
-			if got[0] != "200 - -, -" || got[1] != "403 - -, -" || !strings.HasPrefix(got[2], "503 no_endpoints "+why+", selector of Service helloworld.default and") {
+			if got[0] != "200 - -, -" || got[1] != "403 - -, -" || !strings.HasPrefix(got[2], "503 no_endpoints "+why+", Check that the selector of Service helloworld.default matches") {
 				t.Errorf("got\n%s", strings.Join(got, "\n"))
 			}
 			line := `level=WARN msg="request failed" request="GET /hello" host=helloworld:5000 source=spiffe://cluster.local/ns/default/sa/sleep status=503 cause=no_endpoints reason="` + why + `" look_at="`

@@ -109,7 +109,7 @@ func TestBadConfiguration(t *testing.T) {
 			must(t, err)
 			h.HttpFilters = append([]*hcmv3.HttpFilter{{Name: "my.processor", ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: processor}}}, h.HttpFilters...)
 		}))
-		if s, body := get(t, m); s != 500 || !strings.Contains(body, "cannot honour") {
+		if s, body := get(t, m); s != 500 || !strings.Contains(body, "does not support the configuration") {
 			t.Errorf("a chain with a filter that is not there must refuse: %d %q", s, body)
 		}
 		found := false

@@ -41,7 +41,7 @@ func TestMistakesAreLogged(t *testing.T) {
 		}
 		return nil
 	})
-	for _, want := range []string{"operator %NO_SUCH% prints nothing", "there is no service to ask"} {
+	for _, want := range []string{"operator %NO_SUCH% prints nothing", "grpc_service or http_service is required"} {
 		eventually(t, "the log says it once", func() error {
 			if n := strings.Count(log.String(), want); n != 1 {
 				return fmt.Errorf("%q is there %d times in\n%s", want, n, log.String())

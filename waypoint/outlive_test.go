@@ -211,7 +211,7 @@ func TestWaitingRequestMeetsANewConfiguration(t *testing.T) {
 		"no route for it": {editHTTP(func(h *hcmv3.HttpConnectionManager) { h.GetRouteConfig().VirtualHosts = nil }), 404, ""},
 		"an unknown filter": {editHTTP(func(h *hcmv3.HttpConnectionManager) {
 			h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "processor", &extprocv3.ExternalProcessor{})}, h.HttpFilters...)
-		}), 500, "this waypoint cannot honour its configuration; see its log and /census"},
+		}), 500, "the waypoint does not support the configuration for this request; see its log and /census"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := sampleMesh(t, withoutPolicy, withoutTimeouts)

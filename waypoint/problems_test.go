@@ -55,15 +55,15 @@ func TestTroubleOfTheWaypointItself(t *testing.T) {
 	theirs := stranger.tlsConfig("spiffe://cluster.local/ns/default/sa/sleep", tls.NoClientCert)
 	theirs.InsecureSkipVerify = true
 	dial(theirs)
-	m.lasts(t, log, problems.Clients, "certificates of clients are refused")
+	m.lasts(t, log, problems.Clients, "rejects the certificates of clients")
 
 	ours := m.tlsConfig("spiffe://cluster.local/ns/default/sa/sleep", tls.NoClientCert)
 	ours.InsecureSkipVerify, ours.RootCAs, ours.ServerName = false, x509.NewCertPool(), "waypoint"
 	dial(ours)
-	m.lasts(t, log, problems.Clients, "clients refuse the certificate")
+	m.lasts(t, log, problems.Clients, "clients reject the waypoint's certificate")
 
 	m.ads.stop()
-	m.lasts(t, log, problems.Istiod, "istiod does not answer")
+	m.lasts(t, log, problems.Istiod, "istiod is unreachable")
 }
 
 // A pod whose certificate does not come says so, and what the CA said.
@@ -76,13 +76,13 @@ func TestNoCertificateYet(t *testing.T) {
 	m.beforeCertificate = func() { <-done }
 	go func() {
 		defer close(done)
-		for !strings.Contains(log.String(), "no workload certificate has come") {
+		for !strings.Contains(log.String(), "no workload certificate has been issued") {
 			time.Sleep(10 * time.Millisecond)
 		}
 	}()
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	eventually(t, "over", func() error {
-		if !strings.Contains(log.String(), "over: there is trouble with the workload certificate") {
+		if !strings.Contains(log.String(), "resolved: workload certificate is missing or has not been renewed") {
 			return errNotYet
 		}
 		return nil

@@ -32,11 +32,11 @@ func (s *Server) Ready() error {
 		return errors.New("config not received from XDS server (is Istiod running?): " + counts)
 	}
 	if len(p.Listeners) == 0 {
-		return errors.New("server is not live: no listener is in force yet")
+		return errors.New("server is not live: no listener is active yet")
 	}
 	for _, l := range p.Listeners {
 		if l.Refused != nil {
-			return fmt.Errorf("server is not live: listener %q is refused: %w", l.Name, l.Refused)
+			return fmt.Errorf("server is not live: listener %q was rejected: %w", l.Name, l.Refused)
 		}
 		if l.TLS == nil {
 			continue
@@ -46,7 +46,7 @@ func (s *Server) Ready() error {
 			return fmt.Errorf("server is not live: listener %q: %w", l.Name, err)
 		}
 		if err := ctx.Ready(); err != nil {
-			return fmt.Errorf("server is not live: listener %q waits for its secrets: %w", l.Name, err)
+			return fmt.Errorf("server is not live: listener %q is waiting for its secrets: %w", l.Name, err)
 		}
 	}
 	if err := s.updates.BindError(); err != nil {

@@ -142,7 +142,7 @@ func TestWhichPolicyAndWhy(t *testing.T) {
 		for _, want := range []string{
 			`msg="request denied" request="POST /hello" host=helloworld:5000 source=spiffe://cluster.local/ns/default/sa/sleep policy=none reason="` +
 				strings.ReplaceAll(why, `"`, `\"`) + `" destination=` + httpVIP + " request_id=",
-			`msg="connection denied" source=spiffe://cluster.local/ns/default/sa/sleep policy=none reason="no ALLOW policy matches: none has a rule that can match; the port counts as TCP, where policies see no methods, paths or headers" destination=` + tcpVIP,
+			`msg="connection denied" source=spiffe://cluster.local/ns/default/sa/sleep policy=none reason="no ALLOW policy matches: none has a rule that can match; the port is treated as TCP, so policies cannot match methods, paths or headers" destination=` + tcpVIP,
 		} {
 			if !strings.Contains(log.String(), want) {
 				return fmt.Errorf("no %s in\n%s", want, log.String())

@@ -193,7 +193,7 @@ func TestRestart(t *testing.T) {
 	if got := strings.TrimPrefix(h.log(), before); strings.Contains(got, "+a") || strings.Contains(got, "+l1") {
 		t.Errorf("unchanged resources were applied again:%s", got)
 	}
-	if n := lines.count("cannot get configuration"); n != 1 {
+	if n := lines.count("failed to get configuration"); n != 1 {
 		t.Errorf("the outage was logged %d times", n)
 	}
 }
@@ -212,7 +212,7 @@ func TestRecycledConnections(t *testing.T) {
 	if n := strings.Count(h.log(), "+a"); n != 2 { // once as a cluster, once as endpoints
 		t.Errorf("a was applied %d times:\n%s", n, h.log())
 	}
-	if n := lines.count("cannot get configuration"); n != 0 {
+	if n := lines.count("failed to get configuration"); n != 0 {
 		t.Errorf("recycling was reported as a failure, %d times", n)
 	}
 }
@@ -246,7 +246,7 @@ func TestTokenAndRootsAreReadAgain(t *testing.T) {
 	step("certificate signed by unknown authority", func() { roots = p.roots })
 	step(`Unauthenticated: token "Bearer stale"`, func() { token = "secret" })
 	eventually(t, "configuration", func() bool { return h.names(TypeCluster) == "a" && c.Status().Connected })
-	if n := lines.count("cannot get configuration"); n != 4 {
+	if n := lines.count("failed to get configuration"); n != 4 {
 		t.Errorf("four reasons were logged as %d", n)
 	}
 }

@@ -312,7 +312,7 @@ func TestPlaintext(t *testing.T) {
 	if got := <-token; got != "" {
 		t.Errorf("authorization %q", got)
 	}
-	if lines.count("the token is not sent") != 1 {
+	if lines.count("not sending the token") != 1 {
 		t.Error("not logged")
 	}
 }

@@ -126,7 +126,7 @@ func (m *machine) unsubscribe(typeURL string, names []string) {
 // called "*" must not subscribe to the endpoints of the whole mesh.
 func (m *machine) add(s *subscription, name string) {
 	if name == "" || name == "*" {
-		m.note("%s: the resource name %q cannot be subscribed: in delta xDS it stands for every resource", ShortType(s.typeURL), name)
+		m.note("%s: cannot subscribe to the resource name %q, which is the wildcard in delta xDS", ShortType(s.typeURL), name)
 		return
 	}
 	s.add(name)
@@ -136,7 +136,7 @@ func (m *machine) add(s *subscription, name string) {
 func (m *machine) named(typeURL string) *subscription {
 	s := m.subscription(typeURL)
 	if s.wildcard {
-		panic("xdsclient: " + typeURL + " is subscribed as a whole; its resources cannot be subscribed by name")
+		panic("xdsclient: " + typeURL + " has a wildcard subscription; its resources cannot be subscribed to by name")
 	}
 	return s
 }

@@ -26,7 +26,7 @@ type inflight struct {
 func (m *machine) receive(resp *discoveryv3.DeltaDiscoveryResponse) *Update {
 	s := m.types[resp.GetTypeUrl()]
 	if s == nil || !s.requested {
-		m.note("a response of type %q was ignored: that type is not subscribed", resp.GetTypeUrl())
+		m.note("ignored a response of type %q, which the client is not subscribed to", resp.GetTypeUrl())
 		return nil
 	}
 	s.stats.Attempts++
@@ -52,7 +52,7 @@ func (m *machine) receive(resp *discoveryv3.DeltaDiscoveryResponse) *Update {
 			continue // unsubscribed while the response was under way
 		}
 		if name == "" {
-			f.rejected = append(f.rejected, Rejection{Name: fmt.Sprintf("(resource %d)", i), Field: "name", Reason: "empty; every resource needs a name"})
+			f.rejected = append(f.rejected, Rejection{Name: fmt.Sprintf("(resource %d)", i), Field: "name", Reason: "must not be empty"})
 			continue
 		}
 		if first[name] != r {
@@ -75,7 +75,7 @@ func (m *machine) receive(resp *discoveryv3.DeltaDiscoveryResponse) *Update {
 		m.note("%s: the control plane reports an error for %q: %s", ShortType(s.typeURL), e.GetResourceName().GetName(), e.GetErrorDetail().GetMessage())
 	}
 	if n := len(resp.GetRemovedResourceNames()); n > 0 {
-		m.note("%s: %d removals by removed_resource_names were ignored: dynamic parameters are not spoken", ShortType(s.typeURL), n)
+		m.note("%s: ignored %d removals in removed_resource_names because dynamic parameters are not supported", ShortType(s.typeURL), n)
 	}
 	if len(f.update.Changed) == 0 && len(f.update.Removed) == 0 && !f.update.First {
 		return nil
@@ -101,7 +101,7 @@ func (f *inflight) resource(r *discoveryv3.Resource, ambiguous string) {
 	case ambiguous != "":
 		malformed("name", ambiguous)
 	case r.GetTtl() != nil:
-		malformed("ttl", "resources that expire are not supported; send it without a ttl and remove it when its time is over")
+		malformed("ttl", "expiring resources are not supported; send the resource without a ttl and remove it explicitly")
 	case r.GetResourceName() != nil:
 		malformed("resource_name", "dynamic parameters are not supported; use name")
 	case got == nil && held:
@@ -134,12 +134,12 @@ func names(resp *discoveryv3.DeltaDiscoveryResponse) (first map[string]*discover
 		if !twice {
 			first[r.GetName()] = r
 		} else if !bytes.Equal(other.GetResource().GetValue(), r.GetResource().GetValue()) {
-			ambiguous[r.GetName()] = "the response has two different resources of this name"
+			ambiguous[r.GetName()] = "the response contains two different resources with this name"
 		}
 	}
 	for _, name := range resp.GetRemovedResources() {
 		if first[name] != nil {
-			ambiguous[name] = "the response both sends and removes this name"
+			ambiguous[name] = "the response both updates and removes this resource"
 		}
 	}
 	return first, ambiguous

@@ -53,7 +53,7 @@ func (s *limitService) ShouldRateLimit(ctx context.Context, q *servicev3.RateLim
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	return nil, errors.New("there is no such limit")
+	return nil, errors.New("gowaypoint does not use this limit")
 }
 
 func serveLimits(s *beside.Side) string {

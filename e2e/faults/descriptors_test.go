@@ -49,7 +49,7 @@ func TestNoDescriptorsLeft(t *testing.T) {
 			t.Fatalf("the admin port: %v", err)
 		}
 	}
-	for log := ""; !strings.Contains(log, "no file descriptors are left") || !strings.Contains(log, "limit=160"); log = proxy.Log() {
+	for log := ""; !strings.Contains(log, "out of file descriptors") || !strings.Contains(log, "limit=160"); log = proxy.Log() {
 		if ctx.Err() != nil {
 			t.Fatalf("the log does not name the limit:\n%s", log)
 		}

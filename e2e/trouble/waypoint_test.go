@@ -40,10 +40,10 @@ func TestTroublesOfTheWaypoint(t *testing.T) {
 		}
 	}
 	dial()
-	agree(w, row{title: "clients do not trust the waypoint", problem: "clients_refused", reason: "clients refuse the certificate of this waypoint", lookAt: "the mesh's root certificate"})
+	agree(w, row{title: "clients do not trust the waypoint", problem: "clients_refused", reason: "clients reject the waypoint's certificate", lookAt: "the same root certificate"})
 	cfg.VerifyConnection = nil // one that trusts everybody
 	dial()
-	agree(w, row{title: "the waypoint does not trust its clients", problem: "clients_refused", reason: "the certificates of clients are refused", lookAt: "the mesh's root certificate"})
+	agree(w, row{title: "the waypoint does not trust its clients", problem: "clients_refused", reason: "the waypoint rejects the certificates of clients", lookAt: "the same root certificate"})
 
 	late := &lines{}
 	s, err := waypoint.New(waypoint.Config{
@@ -52,10 +52,10 @@ func TestTroublesOfTheWaypoint(t *testing.T) {
 	})
 	must(t, err)
 	go func() { _ = s.Run(t.Context()) }() // ends with the test
-	agree(&world{m, late, ports(t, s)}, row{title: "no certificate yet", problem: "certificate", reason: "no workload certificate has come", lookAt: "istiod signs certificates"})
+	agree(&world{m, late, ports(t, s)}, row{title: "no certificate yet", problem: "certificate", reason: "no workload certificate has been issued", lookAt: "Check the logs of istiod"})
 
 	m.Istiod.Stop()
-	agree(w, row{title: "istiod is away", problem: "istiod_away", reason: "istiod does not answer", lookAt: "does istiod run"})
+	agree(w, row{title: "istiod is away", problem: "istiod_away", reason: "istiod is unreachable", lookAt: "Check that istiod is running"})
 }
 
 // Forty services fail alike, again and again. A new cause has its line at once all the same.

@@ -200,7 +200,7 @@ func TestHooks(t *testing.T) {
 
 func TestConfigurations(t *testing.T) {
 	for config, why := range map[string]string{
-		`{"heeder":"x"}`: `"heeder"`, `{"least":-1}`: "negative", `{"least":"a"}`: "least", `{} {}`: "more than one", `{`: "unexpected EOF",
+		`{"heeder":"x"}`: `"heeder"`, `{"least":-1}`: "negative", `{"least":"a"}`: "least", `{} {}`: "unexpected data after", `{`: "unexpected EOF",
 	} {
 		if _, err := tenant.New([]byte(config)); err == nil || !strings.Contains(err.Error(), why) {
 			t.Errorf("%s: %v, want a word about %s", config, err, why)

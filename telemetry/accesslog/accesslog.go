@@ -67,16 +67,16 @@ func Compile(list []*accesslogv3.AccessLog, out Outputs, o format.Options) (logs
 
 		to, err := compileSink(l, out, o, report)
 		if err != nil {
-			report("%v; nothing is logged there", err)
+			report("%v; this access log is disabled", err)
 			continue
 		}
 		if to == nil {
-			report("loggers of type %s are not supported; nothing is logged there", l.GetTypedConfig().GetTypeUrl())
+			report("loggers of type %s are not supported; this access log is disabled", l.GetTypedConfig().GetTypeUrl())
 			continue
 		}
 		f, err := compileFilter(l.GetFilter(), filterOptions{o.CEL, report})
 		if err != nil {
-			report("filter: %v; nothing is logged there", err)
+			report("filter: %v; this access log is disabled", err)
 			continue
 		}
 		logs.entries = append(logs.entries, entry{f, to})

@@ -114,8 +114,8 @@ func TestFilters(t *testing.T) {
 		{"CEL by header", expression("request.headers['x-team'].startsWith('blue')"), "/ok", ""},
 		{"CEL and status", `{"and_filter":{"filters":[` + status("GE", "400") + `,` + expression("response.code != 404") + `]}}`, "/uf", ""},
 		{"CEL that is no bool", expression("request.path"), "", ""},
-		{"CEL by an attribute that is never there", expression("request.pth == '/ok' || response.code == 404"), "/nr", "expression: the attribute request.pth"},
-		{"CEL with a function that nobody knows", expression("request.path.lower() == '/ok'"), "/ok /nr /uf /hc /grpc", `the function "lower" is not known; everything is logged`},
+		{"CEL by an attribute that is never there", expression("request.pth == '/ok' || response.code == 404"), "/nr", "expression: attribute request.pth"},
+		{"CEL with a function that nobody knows", expression("request.path.lower() == '/ok'"), "/ok /nr /uf /hc /grpc", `unknown function "lower"; all requests are logged`},
 		{"CEL that does not parse", expression("request.path =="), "/ok /nr /uf /hc /grpc", "expression: CEL expression"},
 		{"another extension", `{"extension_filter":{"name":"x"}}`, "/ok /nr /uf /hc /grpc", "extension_filter x"},
 		{"another extension and status", `{"and_filter":{"filters":[` + status("GE", "400") + `,{"extension_filter":{"name":"x"}}]}}`, "/nr /uf", "extension_filter x"},
@@ -149,7 +149,7 @@ func TestReported(t *testing.T) {
 	fluentd := `{"name":"envoy.access_loggers.fluentd","typed_config":{"@type":"type.googleapis.com/envoy.extensions.access_loggers.fluentd.v3.FluentdAccessLogConfig"}}`
 	cel := strings.Replace(fileLog("/dev/stdout", ""), "RESPONSE_FLAGS", "CEL(request.pth)", 1)
 	logs, unhonoured := Compile([]*accesslogv3.AccessLog{parse(t, fluentd), parse(t, cel)}, Outputs{Files: files}, format.Options{})
-	if len(unhonoured) != 2 || !strings.Contains(unhonoured[0], "FluentdAccessLogConfig") || !strings.Contains(unhonoured[1], "access_log[1]") || !strings.Contains(unhonoured[1], "%CEL%: the attribute request.pth") {
+	if len(unhonoured) != 2 || !strings.Contains(unhonoured[0], "FluentdAccessLogConfig") || !strings.Contains(unhonoured[1], "access_log[1]") || !strings.Contains(unhonoured[1], "%CEL%: attribute request.pth") {
 		t.Errorf("reported %q", unhonoured)
 	}
 	if logs.Empty() || !(*Logs)(nil).Empty() {

@@ -64,7 +64,7 @@ func (s *Services) als(config *grpcv3.HttpGrpcAccessLogConfig, tcp bool, o forma
 		return nil, fmt.Errorf("common_config.%w", err)
 	}
 	if common.GetGrpcStreamRetryPolicy() != nil {
-		report("common_config.grpc_stream_retry_policy has no effect: a stream is opened again until entries are too old")
+		report("common_config.grpc_stream_retry_policy is ignored; the stream is reopened until the buffered entries expire")
 	}
 	to, err := httpservice.NewRemote(common.GetGrpcService(), s.options(o))
 	if err != nil {
@@ -146,7 +146,7 @@ func (o *alsOutput) send(ctx context.Context, batch []proto.Message) error {
 	return nil
 }
 
-var errEnded = errors.New("the service ended the stream")
+var errEnded = errors.New("log service closed the stream")
 
 // refused forgets a stream that the service has ended since the last batch: Send would only learn it one batch later. A service that does not
 // want the entries ends each stream at once, and its reason is the error.

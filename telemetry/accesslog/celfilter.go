@@ -10,7 +10,7 @@ import (
 func extensionFilter(f *accesslogv3.ExtensionFilter, o filterOptions) (filter, error) {
 	c := &celv3.ExpressionFilter{}
 	if !f.GetTypedConfig().MessageIs(c) {
-		o.report("filter.extension_filter %s (%s) is not honoured; everything is logged", f.GetName(), f.GetTypedConfig().GetTypeUrl())
+		o.report("filter.extension_filter %s (%s) is not supported; all requests are logged", f.GetName(), f.GetTypedConfig().GetTypeUrl())
 		return everything, nil
 	}
 	if err := f.GetTypedConfig().UnmarshalTo(c); err != nil {
@@ -19,11 +19,11 @@ func extensionFilter(f *accesslogv3.ExtensionFilter, o filterOptions) (filter, e
 	program, err := o.cel.Compile(c.GetExpression())
 	if err != nil {
 		// Envoy refuses the listener. A line too many is better than no traffic.
-		o.report("filter.extension_filter.expression: %v; everything is logged", err)
+		o.report("filter.extension_filter.expression: %v; all requests are logged", err)
 		return everything, nil
 	}
 	for _, name := range program.Unavailable() {
-		o.report("filter.extension_filter.expression: the attribute %s is not known and is never there", name)
+		o.report("filter.extension_filter.expression: attribute %s is not supported and is always unset", name)
 	}
 	return program.Bool, nil
 }

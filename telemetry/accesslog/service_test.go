@@ -405,10 +405,10 @@ func TestWhyEntriesAreLost(t *testing.T) {
 			compiled(t, s, logger).Log(&r)
 			s.Close(t.Context())
 			wait, lost, _ := strings.Cut(out.String(), "\n")
-			if !strings.Contains(wait, `msg="log entries wait: the log service does not take them" service=logs.default.svc`) || !strings.Contains(wait, "connection refused") {
+			if !strings.Contains(wait, `msg="failed to send log entries to the log service; retrying" service=logs.default.svc`) || !strings.Contains(wait, "connection refused") {
 				t.Errorf("%s: first %s", name, wait)
 			}
-			if !strings.Contains(lost, `msg="log entries are lost: they do not reach the log service" service=logs.default.svc`) || !strings.Contains(lost, "connection refused") ||
+			if !strings.Contains(lost, `msg="dropped log entries that could not be delivered to the log service" service=logs.default.svc`) || !strings.Contains(lost, "connection refused") ||
 				!strings.HasSuffix(lost, " lost=1\n") || strings.Count(lost, "\n") != 1 {
 				t.Errorf("%s: then %s", name, lost)
 			}
@@ -505,7 +505,7 @@ func TestServiceRefusesStreams(t *testing.T) {
 	logs, r := compiled(t, s, httpALS), request()
 	waitFor(t, func() bool {
 		logs.Log(&r)
-		return strings.Contains(out.String(), "log entries are lost") && strings.Contains(out.String(), "Unimplemented")
+		return strings.Contains(out.String(), "dropped log entries") && strings.Contains(out.String(), "Unimplemented")
 	})
 }
 

@@ -55,7 +55,7 @@ func (c *checker) walk(e ast.Expr, locals []string) {
 			target, name = nil, target.AsIdent()+"."+name // the parser takes the dot in a name for a call of a member
 		}
 		if !isFunction(name) && c.err == nil {
-			c.err = fmt.Errorf("the function %q is not known", name)
+			c.err = fmt.Errorf("unknown function %q", name)
 		}
 		if call.FunctionName() == operators.Index && len(call.Args()) == 2 && call.Args()[1].Kind() == ast.LiteralKind {
 			if name, ok := call.Args()[1].AsLiteral().(types.String); ok && c.attribute(call.Args()[0], string(name), locals) {
@@ -77,7 +77,7 @@ func (c *checker) walk(e ast.Expr, locals []string) {
 		}
 	case ast.StructKind:
 		if c.err == nil {
-			c.err = fmt.Errorf("messages such as %q cannot be made here", e.AsStruct().TypeName())
+			c.err = fmt.Errorf("constructing messages such as %q is not supported", e.AsStruct().TypeName())
 		}
 	case ast.ComprehensionKind:
 		f := e.AsComprehension()
@@ -85,7 +85,7 @@ func (c *checker) walk(e ast.Expr, locals []string) {
 		c.walk(f.AccuInit(), locals)
 		if len(locals) > 0 && c.err == nil {
 			// Its time would grow with the square of what a client sends. Envoy's access log has no macros at all.
-			c.err = errors.New("a macro (all, exists, map, filter) inside another one is not supported")
+			c.err = errors.New("nested macros (all, exists, map, filter) are not supported")
 		}
 		inner := []string{f.IterVar(), f.AccuVar(), f.IterVar2()}
 		c.walk(f.LoopCondition(), inner)

@@ -73,7 +73,7 @@ func rewritten(rewrite string, groups int, group func(int) string) ref.Val {
 		case rest != "" && rest[0] >= '0' && int(rest[0]-'0') <= groups:
 			out.WriteString(group(int(rest[0] - '0')))
 		default:
-			return types.NewErr(`the rewrite has a \ before something else than a group of the expression`)
+			return types.NewErr(`in the rewrite string, \ must be followed by the number of a capture group`)
 		}
 		rewrite = rest[1:]
 	}
@@ -86,7 +86,7 @@ func compileRegex(function, expression string) (*regexp.Regexp, error) {
 		return re, err
 	}
 	if re.NumSubexp() == 0 {
-		return nil, fmt.Errorf("%s: %q has no group", function, expression)
+		return nil, fmt.Errorf("%s: %q has no capture group", function, expression)
 	}
 	return regexp.Compile(`\A(?:` + expression + `)\z`)
 }

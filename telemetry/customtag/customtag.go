@@ -34,7 +34,7 @@ func Compile(list []*tracingv3.CustomTag, o format.Options, report func(string, 
 			return nil, fmt.Errorf("custom_tags[%s]: %w", c.GetTag(), err)
 		}
 		if value == nil {
-			report("custom_tags[%s]: this kind of tag is not honoured", c.GetTag())
+			report("custom_tags[%s]: this tag type is not supported", c.GetTag())
 			continue
 		}
 		out = append(out, Tag{c.GetTag(), c.GetValueType(), value})

@@ -25,7 +25,7 @@ type Losses struct {
 // Waits is told that a batch has to be sent again.
 func (l *Losses) Waits(why error) {
 	if now := time.Now(); !l.open && now.Sub(l.waited) >= Quiet {
-		l.Log.Warn(l.What+" wait: "+l.Where+" does not take them", "error", why)
+		l.Log.Warn("failed to send "+l.What+" to "+l.Where+"; retrying", "error", why)
 		l.waited, l.open = now, true
 	}
 }
@@ -35,7 +35,7 @@ func (l *Losses) Add(n uint64, why error) {
 	if n > 0 {
 		l.lost, l.why = l.lost+n, why
 	} else if now := time.Now(); why != nil && now.Sub(l.heard) >= Quiet {
-		l.Log.Warn(l.Where+" takes "+l.What+" with a warning", "warning", why)
+		l.Log.Warn(l.Where+" accepted "+l.What+" with a warning", "warning", why)
 		l.heard = now
 	}
 }
@@ -46,7 +46,7 @@ func (l *Losses) Tell(taken bool) {
 	case l.lost > 0 && time.Since(l.told) >= Quiet:
 		l.End()
 	case l.open && taken && l.lost == 0:
-		l.Log.Info(l.Where + " takes " + l.What + " again")
+		l.Log.Info(l.Where + " is accepting " + l.What + " again")
 		l.open = false
 	}
 }
@@ -54,7 +54,7 @@ func (l *Losses) Tell(taken bool) {
 // End tells at once what has been lost since the last line. It is for a queue that ends; there may be more to tell.
 func (l *Losses) End() {
 	if l.lost > 0 {
-		l.Log.Warn(l.What+" are lost: they do not reach "+l.Where, "error", l.why, "lost", l.lost)
+		l.Log.Warn("dropped "+l.What+" that could not be delivered to "+l.Where, "error", l.why, "lost", l.lost)
 		l.told, l.open, l.lost = time.Now(), true, 0
 	}
 }

@@ -42,9 +42,9 @@ func TestLossesAreLogged(t *testing.T) {
 			says(want)
 		}
 		down, full := errors.New("refused"), errors.New("full")
-		const wait = `level=WARN msg="spans wait: the trace collector does not take them" error=busy`
-		const again = `level=INFO msg="the trace collector takes spans again"`
-		const lost = `level=WARN msg="spans are lost: they do not reach the trace collector" error=refused lost=`
+		const wait = `level=WARN msg="failed to send spans to the trace collector; retrying" error=busy`
+		const again = `level=INFO msg="the trace collector is accepting spans again"`
+		const lost = `level=WARN msg="dropped spans that could not be delivered to the trace collector" error=refused lost=`
 		after(0, 0, nil, "")
 		waits(0, wait)
 		waits(time.Second, "")
@@ -66,7 +66,7 @@ func TestLossesAreLogged(t *testing.T) {
 		says("")
 
 		// A collector that takes everything may have something to say.
-		const warning = `level=WARN msg="the trace collector takes spans with a warning" warning="use v2"`
+		const warning = `level=WARN msg="the trace collector accepted spans with a warning" warning="use v2"`
 		after(time.Minute, 0, &Rejected{Why: "use v2"}, warning+"\n"+again)
 		after(time.Second, 0, &Rejected{Why: "use v2"}, "")
 	})

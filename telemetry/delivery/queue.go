@@ -162,7 +162,7 @@ func (q *Queue[T]) ended() bool {
 	return true
 }
 
-var errSlow = errors.New("the queue is full: the collector takes less than what comes")
+var errSlow = errors.New("the queue is full because the collector is not keeping up")
 
 // sendAll sends a list in messages that are not too large.
 func (q *Queue[T]) sendAll(ctx context.Context, list []waiting[T]) {

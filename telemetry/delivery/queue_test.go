@@ -91,7 +91,7 @@ func TestSlowCollectorGetsLargerBatches(t *testing.T) {
 				if got := count(&counts); got != c.want || !slices.Equal(batches, c.batches) || q.held != (Load{}) {
 					t.Errorf("%+v in batches of %v, want %+v in %v; %+v is held", got, batches, c.want, c.batches, q.held)
 				}
-				if n := strings.Count(log.String(), "the queue is full: the collector takes less than what comes"); n > 1 || (n > 0) != (c.want.dropped > 0) {
+				if n := strings.Count(log.String(), "the queue is full because the collector is not keeping up"); n > 1 || (n > 0) != (c.want.dropped > 0) {
 					t.Errorf("log: %s", &log)
 				}
 			})

@@ -40,7 +40,7 @@ func (r *Rejected) Error() string {
 	if r.Items == 0 {
 		return r.Why
 	}
-	return fmt.Sprintf("the collector rejected %d of a batch: %s", r.Items, r.Why)
+	return fmt.Sprintf("the collector rejected %d items in a batch: %s", r.Items, r.Why)
 }
 
 // Sender sends the batches of one queue, one after the other. It belongs to the queue's goroutine.

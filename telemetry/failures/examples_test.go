@@ -14,7 +14,7 @@ func examples() map[Cause]*Failure {
 		UpgradeRefused:     {Said: "websocket"},
 		SlowClient:         {Limit: 5 * time.Second, Setting: "request_headers_timeout"},
 		Overload:           {},
-		TokenKeysMissing:   {Said: `istiod could not fetch them; issuer "https://accounts.example"`},
+		TokenKeysMissing:   {Said: `istiod could not fetch the JWKS; issuer "https://accounts.example"`},
 		ServerFirst:        {},
 		AuthorizationLimit: {Said: "8192"},
 		WrongProtocol:      {Protocol: "HTTP/2"},
@@ -22,9 +22,9 @@ func examples() map[Cause]*Failure {
 		Dropped:            {},
 		EndpointDenied:     {},
 		DurationLimit:      {Limit: time.Hour, Setting: "connectionPool.tcp.maxConnectionDuration"},
-		FilterFailed:       {Said: "the Wasm plugin shop.auth has failed: unreachable"},
+		FilterFailed:       {Said: "Wasm plugin shop.auth failed: unreachable"},
 		CutOff:             {},
-		BadAnswer:          {Said: "response: no version"},
+		BadAnswer:          {Said: "space in or after a header name"},
 	}
 	for c, f := range all {
 		f.Cause, f.Service, f.Endpoint = c, service, pod

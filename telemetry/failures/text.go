@@ -1,6 +1,7 @@
 package failures
 
 import (
+	"fmt"
 	"strconv"
 	"strings"
 	"time"
@@ -12,7 +13,7 @@ func (f *Failure) Reason() string {
 	return reason
 }
 
-// LookAt says what to look at, and what to change if it is wrong.
+// LookAt returns one or more full sentences on what to check or change.
 func (f *Failure) LookAt() string {
 	_, lookAt := f.text()
 	return lookAt
@@ -34,205 +35,238 @@ func (f *Failure) text() (reason, lookAt string) {
 	case atAnswer:
 		return f.ofAnswer()
 	}
-	return "the waypoint answered itself: " + f.said("it does not say why"), "the response code details in the access log"
+	return "the waypoint generated the response: " + f.said("no details"), "Check the response code details in the access log."
 }
 
 func (f *Failure) ofClient() (reason, lookAt string) {
 	switch f.Cause {
 	case BadRequest:
-		return "the waypoint does not take the request: " + f.said("it breaks the rules of HTTP"), "the client, and proxies between it and the waypoint"
+		return "the waypoint rejected the request: " + f.said("it is not valid HTTP"),
+			"Check the client and any proxies between it and the waypoint."
 	case SlowClient:
-		return "the client did not send its whole request" + f.within(), "the client, and its way to the waypoint; " + f.or("the timeout", f.Setting) + f.where()
+		return "the client did not send its complete request" + f.within(),
+			fmt.Sprintf("Check the client, its network path to the waypoint, and %s.", f.timeout())
 	case ServerFirst:
-		return "the server of " + f.Service.String() + " speaks first, and the port counts as HTTP, where clients do: both wait for each other",
-			f.portName() + ": it has to be declared as tcp"
+		return fmt.Sprintf("%s uses a server-first protocol but is treated as HTTP, so the client and the waypoint wait for each other", f.Service),
+			fmt.Sprintf("Set %s to tcp.", f.portName())
 	case UpgradeRefused:
-		return f.Service.String() + " does not allow the protocol that the client wants to change to: " + f.said("CONNECT"),
-			"the client; for a WebSocket, whether the port of " + f.Service.name() + " is declared as HTTP"
+		return fmt.Sprintf("%s does not allow the requested protocol upgrade: %s", f.Service, f.said("CONNECT")),
+			fmt.Sprintf("Check the client. For WebSocket, check that the port of %s is declared as HTTP.", f.Service.name())
 	}
-	return "the waypoint has no memory left for the request", "the memory limit of the waypoint's pod, and how many replicas there are"
+	return "the waypoint does not have enough memory for the request",
+		"Check the waypoint pod's memory limit and the number of replicas."
 }
 
 func (f *Failure) ofFilter() (reason, lookAt string) {
 	authentication := "the RequestAuthentication for " + f.Service.name()
 	switch f.Cause {
 	case TokenRefused:
-		return "the request's token is refused: " + f.said("it is not valid"),
-			"the client: it needs a valid token, and a new one before that expires; issuer, audiences and keys in " + authentication
+		return "the request's JWT was rejected: " + f.said("it is not valid"),
+			fmt.Sprintf("Check that the client sends a valid, unexpired token, and the issuer, audiences and keys in %s.", authentication)
 	case TokenKeysMissing:
-		return "the token cannot be verified, because there are no keys for it: " + f.said("no answer"),
-			"the server of the keys, which jwksUri in " + authentication + " names, or the issuer itself if there is no jwksUri: does it run, and can whoever fetches them reach it?"
+		return "the JWT cannot be verified because the issuer's keys are not available: " + f.said("no response"),
+			fmt.Sprintf("Check that the JWKS endpoint is running and reachable. It is the jwksUri in %s, or the issuer if jwksUri is not set.", authentication)
 	case AuthorizationService:
-		return "the authorization service gave no answer that can be obeyed: " + f.said("no answer"),
-			"the service that the CUSTOM policy's provider names (extensionProviders in MeshConfig): does it run, does its port fit, and is the provider's timeout long enough?"
+		return "the external authorization check failed: " + f.said("no response"),
+			"Check that the authorization service is running, and the port and timeout of the CUSTOM policy's provider (extensionProviders in MeshConfig)."
 	case AuthorizationLimit:
-		return "the request's body is longer than the " + f.said("few") + " bytes of it that the authorization service is sent",
-			"the client; includeRequestBodyInCheck of the provider that the CUSTOM policy names (extensionProviders in MeshConfig): maxRequestBytes, or allowPartialMessage, which sends the beginning of longer ones"
+		return fmt.Sprintf("the request body exceeds the %s bytes that can be sent to the authorization service", f.said("number of")),
+			"Send a smaller body, or raise maxRequestBytes or set allowPartialMessage in includeRequestBodyInCheck of the CUSTOM policy's provider (extensionProviders in MeshConfig)."
 	case RateLimited:
-		return "there are more requests to " + f.Service.String() + " than the rate limit allows",
-			"who asks so often (source); the EnvoyFilter that sets the limit"
+		return fmt.Sprintf("requests to %s exceed the rate limit", f.Service),
+			"Check the request rate of the client (source) and the EnvoyFilter that sets the limit."
 	case RateLimitService:
-		return "the rate limit service gave no answer", "the service that the EnvoyFilter with the rate limit names: does it run?"
+		return "the call to the rate limit service failed",
+			"Check that the rate limit service named in the EnvoyFilter is running."
 	case FilterFailed:
-		return f.said("a filter has failed"), "the WasmPlugin, TrafficExtension or EnvoyFilter that attaches it to " + f.Service.name() + "; the waypoint's log"
+		return f.said("a filter failed"),
+			fmt.Sprintf("Check the waypoint's log and the WasmPlugin, TrafficExtension or EnvoyFilter that adds the filter to %s.", f.Service.name())
 	}
-	return f.or("a rule", f.rule()) + " makes requests fail on purpose", "fault in " + f.or("the VirtualService", f.rule())
+	return f.or("a route rule", f.rule()) + " injected a fault into the request",
+		fmt.Sprintf("Check the fault settings in %s.", f.or("the VirtualService", f.rule()))
 }
 
 func (f *Failure) ofRule() (reason, lookAt string) {
+	service, route := f.Service.name(), f.or("the route", f.rule())
 	switch f.Cause {
 	case NoService:
 		if len(f.Has) > 0 {
-			return f.Service.name() + " has no port " + strconv.Itoa(int(f.Service.Port)) + " here; it has " + list(f.Has),
-				"the port that the client uses, and ports in " + f.Service.name()
+			return fmt.Sprintf("%s has no port %d on this waypoint; its ports are %s", service, f.Service.Port, list(f.Has)),
+				fmt.Sprintf("Check the port that the client uses and the ports in %s.", service)
 		}
 		return "the waypoint has no service at " + f.said("this address"),
-			"does the Service, or its namespace, have the label istio.io/use-waypoint with this waypoint's name? Is the waypoint for services, for workloads or for all (istio.io/waypoint-for)?"
+			"Check that the istio.io/use-waypoint label of the Service or its namespace names this waypoint, and that the waypoint's istio.io/waypoint-for label covers this traffic (service, workload or all)."
 	case RefusedConfig:
-		return "the waypoint cannot honour the configuration of " + f.Service.String() + ": " + f.said("it does not say why"),
-			"the object that sets this, often an EnvoyFilter, a DestinationRule or a VirtualService; /census on the waypoint's admin port (15000) names all such parts"
+		return fmt.Sprintf("the configuration of %s is invalid or unsupported: %s", f.Service, f.said("no details")),
+			"Check the resource that sets it, usually an EnvoyFilter, DestinationRule or VirtualService. /census on the waypoint's admin port (15000) lists all unsupported configuration."
 	case NoRoute:
 		if f.Rule.Name == "" {
-			return "no rule for " + f.Service.String() + " matches the request", "VirtualServices and HTTPRoutes for " + f.Service.name()
+			return fmt.Sprintf("no route rule for %s matches the request", f.Service),
+				fmt.Sprintf("Check the VirtualServices and HTTPRoutes for %s.", service)
 		}
-		return "no rule of " + f.rules() + " is for the request's path; there are rules for " + list(f.Has),
-			"the path that the client asks for; match in " + f.rules() + ": a last rule without match would take all that is left"
+		return fmt.Sprintf("no rule of %s matches the request path; the rules match %s", f.rules(), list(f.Has)),
+			fmt.Sprintf("Check the request path and the match conditions in %s. To catch all other requests, add a final rule without a match.", f.rules())
 	case NoMatch:
-		return "a rule of " + f.or("the route", f.rule()) + " is for the request's path, but not for its method, headers or query parameters",
-			"match in " + f.or("the route", f.rule()) + ", and what the client sends"
+		return fmt.Sprintf("a rule of %s matches the request path, but not the method, headers or query parameters", route),
+			fmt.Sprintf("Compare the request with the match conditions in %s.", route)
 	}
 	if f.Rule.Kind != virtualService && f.Rule.Kind != "" && f.Status == 500 {
-		return f.or("the rule", f.rule()) + " has no backend for the request", "backendRefs in " + f.or("the route", f.rule()) + ", and their weights"
+		return route + " has no backend for the request", fmt.Sprintf("Check the backendRefs and their weights in %s.", route)
 	}
 	if f.Said != "" { // a filter, which says so
-		return "the request was answered on its way: " + f.Said, "the WasmPlugin, TrafficExtension or EnvoyFilter that adds it, and its log lines"
+		return "the request was not forwarded: " + f.Said,
+			"Check the filter's log lines and the WasmPlugin, TrafficExtension or EnvoyFilter that adds it."
 	}
-	return f.or("the rule that matches", f.rule()) + " answers with status " + strconv.Itoa(f.Status) + " itself", "directResponse in " + f.or("the rule", f.rule())
+	return fmt.Sprintf("%s is configured to respond with status %d", route, f.Status), fmt.Sprintf("Check directResponse in %s.", route)
 }
 
 func (f *Failure) ofService() (reason, lookAt string) {
-	service, subset, pool := f.Service.String(), "subset "+f.Subset+" of "+f.Service.name(), f.pool()
+	subset, pool := fmt.Sprintf("subset %s of %s", f.Subset, f.Service.name()), f.pool()
 	switch f.Cause {
 	case NoDestination:
-		by := f.or("its rule", f.rule())
+		rule := f.or("the route", f.rule())
 		if f.Subset != "" {
-			return by + " sends the request to " + subset + ", which no DestinationRule defines",
-				"subsets in " + pool + ": is " + f.Subset + " there, and spelled the same way in " + by + "?"
+			return fmt.Sprintf("%s sends the request to %s, which no DestinationRule defines", rule, subset),
+				fmt.Sprintf("Check that %s defines subset %s, spelled as in %s.", pool, f.Subset, rule)
 		}
 		if f.Service.Host == "" {
-			return by + " sends the request to a backend that does not exist", "the names, namespaces and ports of the backends in " + by
+			return rule + " sends the request to a backend that does not exist",
+				fmt.Sprintf("Check the names, namespaces and ports of the backends in %s.", rule)
 		}
-		return by + " sends the request to " + service + ", and there is no such service, or it has no such port",
-			"the name, namespace and port of the destination in " + by
+		return fmt.Sprintf("%s sends the request to %s, but that service or port does not exist", rule, f.Service),
+			fmt.Sprintf("Check the name, namespace and port of the destination in %s.", rule)
 	case NoEndpoints:
-		return service + " has no endpoint: its selector matches no pod, or none of these is ready",
-			"selector of " + f.Service.name() + " and the labels of the pods; are the pods ready? If targetPort is a name, is it that of a port of the pods?"
+		return fmt.Sprintf("%s has no endpoints: its selector matches no ready pod", f.Service),
+			fmt.Sprintf("Check that the selector of %s matches the pod labels and that the pods are ready. If targetPort is a name, check that the pods have a port with that name.", f.Service.name())
 	case EmptySubset:
-		return subset + " has no endpoint: no ready pod has the labels that the DestinationRule gives it",
-			"labels of subset " + f.Subset + " in " + pool + ", and the labels of the pods"
+		return subset + " has no endpoints: no ready pod has the subset's labels",
+			fmt.Sprintf("Compare the labels of subset %s in %s with the pod labels.", f.Subset, pool)
 	case EndpointsEjected:
-		return service + " has no endpoint that is used: " + strconv.Itoa(f.Endpoints) + " failed too often, or shut down",
-			"the log of these pods; outlierDetection in " + pool
+		return fmt.Sprintf("%s has no healthy endpoints: each endpoint (%d in total) was ejected after repeated failures or is shutting down", f.Service, f.Endpoints),
+			fmt.Sprintf("Check the logs of the pods and outlierDetection in %s.", pool)
 	case Dropped:
-		return "a share of the requests to " + service + " is refused on purpose (drop_overload)", "who sends that to the waypoint: istiod does not by itself"
+		return fmt.Sprintf("the waypoint is configured to drop a percentage of requests to %s (drop_overload)", f.Service),
+			"Find the component that sets drop_overload; istiod does not set it by default."
 	}
-	return service + " has reached " + f.or("a limit", f.Setting) + f.atMost() + " in the waypoint", "why requests take so long there; " + f.or("connectionPool", f.Setting) + " in " + pool
+	return fmt.Sprintf("the circuit breaker for %s reached %s%s", f.Service, f.or("its limit", f.Setting), f.atMost()),
+		fmt.Sprintf("Check the latency of the service, and %s in %s.", f.or("connectionPool", f.Setting), pool)
 }
 
 func (f *Failure) ofConnection() (reason, lookAt string) {
-	service, endpoint, port := f.Service.String(), f.Endpoint.String(), strconv.Itoa(int(f.Endpoint.Address.Port()))
-	log := "the log of " + f.Endpoint.name()
-	rule := f.pool()
+	service, endpoint, port := f.Service, f.Endpoint, f.Endpoint.Address.Port()
 	switch f.Cause {
 	case NameNotFound:
-		return "the name of the endpoint cannot be resolved: " + f.said("DNS has no answer"), "the host in the ServiceEntry, and the DNS server of the waypoint's pod"
+		return "failed to resolve the endpoint's DNS name: " + f.said("no response from DNS"),
+			"Check the host in the ServiceEntry and the DNS server of the waypoint's pod."
 	case PortClosed:
-		return "nothing listens on port " + port + " of " + endpoint + ", the targetPort of " + service,
-			"targetPort in " + f.Service.name() + ": is " + port + " the port on which the container listens? If so, does the application run, on all addresses and not on 127.0.0.1 alone?"
+		return fmt.Sprintf("nothing is listening on port %d of %s, the targetPort of %s", port, endpoint, service),
+			fmt.Sprintf("Check that the targetPort in %s (%d) is the container's port, and that the application is running and does not listen only on 127.0.0.1.", service.name(), port)
 	case EndpointDown:
 		if f.Seen.IsZero() {
-			return endpoint + " accepts no connection on port " + port + ", unlike other endpoints of " + service, log + ": does its application run?"
+			return fmt.Sprintf("%s does not accept connections on port %d, although other endpoints of %s do", endpoint, port, service),
+				fmt.Sprintf("Check the logs of %s to see whether the application is running.", endpoint.name())
 		}
-		return endpoint + " no longer accepts connections on port " + port + ", the targetPort of " + service,
-			log + ", and its restarts: has the application ended?"
+		return fmt.Sprintf("%s no longer accepts connections on port %d, the targetPort of %s", endpoint, port, service), f.checkCrash()
 	case EndpointUnreachable:
-		return endpoint + " of " + service + " cannot be reached" + f.within() + ": " + f.said("no answer"),
-			"does " + f.Endpoint.name() + " still exist, and its node? Does a NetworkPolicy keep the waypoint from it (port 15008 for pods of the mesh)?"
+		return fmt.Sprintf("failed to connect to %s of %s%s: %s", endpoint, service, f.within(), f.said("no response")), f.checkReachable()
 	case EndpointDenied:
-		return "the ztunnel of " + endpoint + " does not let the waypoint in",
-			"an AuthorizationPolicy with a selector that matches the pod: ztunnel enforces it, and sees the waypoint as the client; a PeerAuthentication"
+		return fmt.Sprintf("the ztunnel of %s denied the waypoint's connection", endpoint),
+			"Check the PeerAuthentication and any AuthorizationPolicy whose selector matches the pod. ztunnel enforces those policies and sees the waypoint as the client."
 	case TLSName:
-		return "the certificate of " + endpoint + " is for another name: " + f.said("it does not fit"), "tls in " + rule + ": sni and subjectAltNames"
+		return fmt.Sprintf("the certificate of %s does not match the expected name: %s", endpoint, f.said("no details")),
+			fmt.Sprintf("Check tls.sni and tls.subjectAltNames in %s.", f.pool())
 	case TLSCertificate:
-		return "the certificate of " + endpoint + " is not accepted: " + f.said("it is not trusted"), "that certificate; tls in " + rule + ": caCertificates"
+		return fmt.Sprintf("the certificate of %s was rejected: %s", endpoint, f.said("it is not trusted")),
+			fmt.Sprintf("Check the certificate, and tls.caCertificates in %s.", f.pool())
 	}
-	return "TLS with " + endpoint + " failed: " + f.said("no handshake"), "does port " + port + " speak TLS? tls in " + rule + ": mode and client certificate"
+	return fmt.Sprintf("the TLS handshake with %s failed: %s", endpoint, f.said("no details")),
+		fmt.Sprintf("Check that port %d serves TLS, and tls.mode and the client certificate in %s.", port, f.pool())
 }
 
 func (f *Failure) ofAnswer() (reason, lookAt string) {
-	endpoint := f.Endpoint.String()
-	log := "the log of " + f.Endpoint.name()
+	endpoint, logs := f.Endpoint, "the logs of "+f.Endpoint.name()
 	switch f.Cause {
 	case RouteTimeout, TryTimeout:
-		what := endpoint + " has not answered"
-		if f.Endpoint == (Endpoint{}) {
-			what = "there was no endpoint to answer"
-		}
-		if f.Begun {
-			what = endpoint + " has not finished its answer"
-		}
-		return what + f.within() + f.setting(), "why it takes so long: " + log + "; " + f.or("the timeout", f.Setting) + f.where()
-	case IdleTimeout:
-		return "nothing came from the client or " + endpoint + f.within() + f.setting(), log + "; " + f.or("the timeout", f.Setting) + f.where()
-	case DurationLimit:
-		return "it was not over" + f.within() + f.setting(), f.or("the limit", f.Setting) + f.where()
-	case NoAnswer:
-		gaveUp := "the client gave up after " + round(f.After)
 		switch {
-		case f.Endpoint == (Endpoint{}):
-			return gaveUp + ", before the request was sent to an endpoint", "what the waypoint asks before that: external authorization, rate limits, keys of tokens; the client's own timeout"
-		case !f.Sent:
-			return gaveUp + ", while the waypoint connected to " + endpoint, "does " + f.Endpoint.name() + " still exist, and its node? Does a NetworkPolicy keep the waypoint from it?"
+		case f.Begun:
+			reason = fmt.Sprintf("%s did not finish its response", endpoint)
+		case endpoint == (Endpoint{}):
+			reason = "no endpoint was available"
+		default:
+			reason = fmt.Sprintf("%s did not respond", endpoint)
 		}
-		return gaveUp + ", and " + endpoint + " had not answered", "why it takes so long: " + log + "; the client's own timeout"
+		return reason + f.within() + f.setting(), fmt.Sprintf("Check %s for slow requests, and %s.", logs, f.timeout())
+	case IdleTimeout:
+		return fmt.Sprintf("neither the client nor %s sent any data%s%s", endpoint, f.within(), f.setting()),
+			fmt.Sprintf("Check %s, and %s.", logs, f.timeout())
+	case DurationLimit:
+		return "the request or connection did not complete" + f.within() + f.setting(), fmt.Sprintf("Check %s.", f.timeout())
+	case NoAnswer:
+		after := round(f.After)
+		switch {
+		case endpoint == (Endpoint{}):
+			return fmt.Sprintf("the client disconnected after %s, before the request was sent to an endpoint", after),
+				"Check the client's timeout and the services that the waypoint calls first: external authorization, rate limiting and JWKS endpoints."
+		case !f.Sent:
+			return fmt.Sprintf("the client disconnected after %s, while the waypoint was connecting to %s", after, endpoint), f.checkReachable()
+		}
+		return fmt.Sprintf("the client disconnected after %s, before %s responded", after, endpoint),
+			fmt.Sprintf("Check %s for slow requests, and the client's timeout.", logs)
 	case WrongProtocol:
 		return f.wrongProtocol()
 	case EndpointReset:
 		if f.Session {
-			return endpoint + " broke the connection off after " + round(f.After), log + ", and its restarts: has the application crashed?"
+			return fmt.Sprintf("%s reset the connection after %s", endpoint, round(f.After)), f.checkCrash()
 		}
-		lookAt = log + ", and its restarts: has the application crashed?"
+		lookAt = f.checkCrash()
 		if f.Protocol != "" {
-			lookAt += " It has never answered here: does it speak " + f.Protocol + ", as " + f.portName() + " says?"
+			lookAt += fmt.Sprintf(" It has never responded to this waypoint, so also check that it serves %s, as declared by %s.", f.Protocol, f.portName())
 		}
-		return endpoint + " ended the connection instead of an answer", lookAt
+		return fmt.Sprintf("%s closed the connection without responding", endpoint), lookAt
 	case CutOff:
-		return endpoint + " ended the connection in the middle of its answer", log + ", and its restarts: has the application crashed?"
+		return fmt.Sprintf("%s closed the connection before its response was complete", endpoint), f.checkCrash()
 	case BadAnswer:
-		return endpoint + " gave an answer that is no valid HTTP: " + f.said("it breaks the rules"),
-			"does the port speak HTTP? name and appProtocol of the port in " + f.Service.name() + "; " + log
+		return fmt.Sprintf("invalid HTTP response from %s: %s", endpoint, f.said("no details")),
+			fmt.Sprintf("Check that the port serves HTTP, the port's name and appProtocol in %s, and %s.", f.Service.name(), logs)
 	}
-	return "the application in " + endpoint + " answered with " + f.answer(), log
+	return fmt.Sprintf("the application in %s responded with %s", endpoint, f.answer()), fmt.Sprintf("Check %s.", logs)
 }
 
-// portName is what decides in which protocol an application is spoken to.
+// checkCrash returns the hint for an application that may have exited.
+func (f *Failure) checkCrash() string {
+	return fmt.Sprintf("Check the logs and restart count of %s to see whether the application crashed.", f.Endpoint.name())
+}
+
+// checkReachable returns the hint for an endpoint that the waypoint cannot
+// connect to.
+func (f *Failure) checkReachable() string {
+	return fmt.Sprintf("Check that %s and its node still exist, and that no NetworkPolicy blocks the waypoint (port 15008 for pods in the mesh).", f.Endpoint.name())
+}
+
+// timeout names the time limit that was exceeded and where it is configured.
+func (f *Failure) timeout() string {
+	return f.or("the timeout", f.Setting) + f.where()
+}
+
+// portName names the setting that declares the application's protocol.
 func (f *Failure) portName() string {
-	port := "the port"
-	if f.Service.Port != 0 {
-		port = "port " + strconv.Itoa(int(f.Service.Port))
+	if f.Service.Port == 0 {
+		return "the name or appProtocol of the port in " + f.Service.name()
 	}
-	return "name or appProtocol of " + port + " in " + f.Service.name()
+	return fmt.Sprintf("the name or appProtocol of port %d in %s", f.Service.Port, f.Service.name())
 }
 
 func (f *Failure) wrongProtocol() (reason, lookAt string) {
-	speaks, declare := "no "+f.Protocol, "http if the application speaks HTTP/1.1, and else as tcp"
 	switch f.Speaks {
 	case "TLS":
-		speaks, declare = "TLS", "https; a DestinationRule with tls.mode SIMPLE lets the waypoint speak TLS to it, and read the requests"
+		lookAt = fmt.Sprintf("Set %s to https. To keep HTTP routing and policies, add a DestinationRule with tls.mode SIMPLE instead.", f.portName())
 	case "HTTP/1.1":
-		speaks, declare = "HTTP/1.1", "http"
+		lookAt = fmt.Sprintf("Set %s to http.", f.portName())
+	default:
+		return fmt.Sprintf("%s does not serve %s, but %s is declared as %[2]s", f.Endpoint, f.Protocol, f.Service),
+			fmt.Sprintf("Set %s to http if the application serves HTTP/1.1, or to tcp otherwise.", f.portName())
 	}
-	return f.Endpoint.String() + " speaks " + speaks + ", and " + f.Service.String() + " is declared as " + f.Protocol, f.portName() + ": it has to be declared as " + declare
+	return fmt.Sprintf("%s serves %s, but %s is declared as %s", f.Endpoint, f.Speaks, f.Service, f.Protocol), lookAt
 }
 
 // answer is the application's status.
@@ -240,7 +274,7 @@ func (f *Failure) answer() string {
 	if f.Said != "" { // of gRPC
 		return f.Said
 	}
-	return "status " + strconv.Itoa(f.Status) + " itself"
+	return "status " + strconv.Itoa(f.Status)
 }
 
 const virtualService = "VirtualService"
@@ -304,11 +338,11 @@ func (f *Failure) where() string {
 	case strings.HasPrefix(f.Setting, "connectionPool."):
 		return " in " + f.pool()
 	case strings.Contains(f.Setting, "_"): // a field of Envoy's
-		return ", by an EnvoyFilter or ProxyConfig"
+		return " in an EnvoyFilter or ProxyConfig"
 	case strings.Contains(f.Setting, " "): // it says so itself
 		return ""
 	case f.Setting == "grpc-timeout":
-		return ", a header of the client's"
+		return " in the request headers"
 	case f.Rule.Name != "":
 		return " in " + f.rule()
 	}

@@ -12,7 +12,7 @@ import (
 // celOperator is %CEL(expression)%, and %TYPED_CEL(expression)% whose JSON keeps the value's type. %CEL% is text in JSON, too.
 func celOperator(p part, o Options, typed bool) (operator, error) {
 	if strings.TrimSpace(p.arg) == "" {
-		return nil, errors.New("needs an expression in parentheses")
+		return nil, errors.New("requires an expression in parentheses")
 	}
 	env := o.CEL
 	if env == nil {
@@ -28,9 +28,9 @@ func celOperator(p part, o Options, typed bool) (operator, error) {
 	}
 	for _, name := range program.Unavailable() {
 		if o.Report == nil {
-			return nil, fmt.Errorf("%q: the attribute %s is not known", p.arg, name)
+			return nil, fmt.Errorf("%q: attribute %s is not supported", p.arg, name)
 		}
-		o.Report(fmt.Sprintf("%%%s%%: the attribute %s is not known and is never there", p.command, name))
+		o.Report(fmt.Sprintf("%%%s%%: attribute %s is not supported and is always unset", p.command, name))
 	}
 	if strings.Contains(p.arg, telemetry.AuthzNamespace) {
 		o.want(telemetry.WantReasons)

@@ -12,7 +12,7 @@ func coalesce(p part, o Options) (operator, error) {
 		Operators []json.RawMessage `json:"operators"`
 	}
 	if err := json.Unmarshal([]byte(p.arg), &config); err != nil {
-		return nil, fmt.Errorf(`argument: wanted {"operators":[…]}: %w`, err)
+		return nil, fmt.Errorf(`invalid argument: expected {"operators":[…]}: %w`, err)
 	}
 	if len(config.Operators) == 0 {
 		return nil, errors.New(`argument: "operators" is empty`)

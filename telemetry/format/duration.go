@@ -32,7 +32,7 @@ func since(get func(*telemetry.Timing) telemetry.Moment) operator {
 func commonDuration(p part, o Options) (operator, error) {
 	f := strings.Split(p.arg, ":")
 	if len(f) < 2 || len(f) > 3 {
-		return nil, fmt.Errorf("argument %q: wanted START:END or START:END:ms, us or ns", p.arg)
+		return nil, fmt.Errorf("invalid argument %q: expected START:END, optionally followed by :ms, :us or :ns", p.arg)
 	}
 	unit := time.Millisecond
 	if len(f) == 3 {
@@ -43,7 +43,7 @@ func commonDuration(p part, o Options) (operator, error) {
 		case "ns":
 			unit = time.Nanosecond
 		default:
-			return nil, fmt.Errorf("argument %q: the precision is ms, us or ns", p.arg)
+			return nil, fmt.Errorf("invalid argument %q: the precision must be ms, us or ns", p.arg)
 		}
 	}
 	from, known := telemetry.MomentGetter(f[0])
@@ -51,9 +51,9 @@ func commonDuration(p part, o Options) (operator, error) {
 	if !known || !ok {
 		// Envoy takes any other name for a moment that a filter may set. None does here.
 		if o.Report == nil {
-			return nil, fmt.Errorf("argument %q: there is no such moment; wanted TUNNEL_BEG, DS_RX_BEG, DS_RX_END, POLICY_BEG, POLICY_END, POOL_BEG, POOL_END, US_CX_BEG, US_CX_END, US_TX_BEG, US_TX_END, US_RX_BEG, US_RX_BODY_BEG, US_RX_END, DS_TX_BEG or DS_TX_END", p.arg)
+			return nil, fmt.Errorf("invalid argument %q: unknown time point; expected TUNNEL_BEG, DS_RX_BEG, DS_RX_END, POLICY_BEG, POLICY_END, POOL_BEG, POOL_END, US_CX_BEG, US_CX_END, US_TX_BEG, US_TX_END, US_RX_BEG, US_RX_BODY_BEG, US_RX_END, DS_TX_BEG or DS_TX_END", p.arg)
 		}
-		o.Report("%COMMON_DURATION(" + p.arg + ")%: nobody sets such a moment, so it prints nothing")
+		o.Report("%COMMON_DURATION(" + p.arg + ")%: this time point is never recorded, so the operator prints nothing")
 		return nothing, nil
 	}
 	if strings.Contains(p.arg, "POLICY_") {

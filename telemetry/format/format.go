@@ -75,7 +75,7 @@ type step struct {
 func Compile(s string, o Options) (*Format, error) {
 	var stray func(error)
 	if o.Partial {
-		stray = func(err error) { o.Report(err.Error() + "; the percent sign is printed") }
+		stray = func(err error) { o.Report(err.Error() + "; the percent sign is printed literally") }
 	}
 	parts, err := parse(s, stray)
 	if err != nil {
@@ -239,7 +239,7 @@ func parse(s string, stray func(error)) ([]part, error) {
 		}
 		p, n := parseCommand(s[i+1:])
 		if n == 0 {
-			err := fmt.Errorf("format %q: no operator at position %d (wanted %%NAME%%, %%NAME(ARGUMENT)%% or %%NAME(ARGUMENT):LENGTH%%; write %%%% for a percent sign)", s, i)
+			err := fmt.Errorf("format %q: invalid operator at position %d (expected %%NAME%%, %%NAME(ARGUMENT)%% or %%NAME(ARGUMENT):LENGTH%%; write %%%% for a percent sign)", s, i)
 			if stray == nil {
 				return nil, err
 			}

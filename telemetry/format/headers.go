@@ -44,13 +44,13 @@ var headerCommands = map[string]func(name string, f find) value{
 func header(p part, of func(name string) value) (value, error) {
 	name, alt, alternative := strings.Cut(strings.ToLower(p.arg), "?")
 	if !p.hasArg {
-		return nil, errors.New("needs the name of a header in parentheses")
+		return nil, errors.New("requires a header name in parentheses")
 	}
 	if strings.Contains(alt, "?") {
-		return nil, fmt.Errorf("argument %q: only one alternative header is possible", p.arg)
+		return nil, fmt.Errorf("invalid argument %q: at most one alternative header is allowed", p.arg)
 	}
 	if strings.ContainsAny(p.arg, "\r\n\x00") {
-		return nil, errors.New("a header name has no line breaks")
+		return nil, errors.New("a header name must not contain line breaks")
 	}
 	first := of(name)
 	if !alternative || alt == "" {

@@ -82,13 +82,13 @@ func build(p part, o Options) (built, error) {
 	}
 	if v := fields[p.command]; v != nil {
 		if p.hasArg {
-			return built{}, errors.New("takes no argument")
+			return built{}, errors.New("does not accept an argument")
 		}
 		return v.built(p.max), nil
 	}
 	if plain, ok := plainOperators[p.command]; ok {
 		if p.hasArg {
-			return built{}, errors.New("takes no argument")
+			return built{}, errors.New("does not accept an argument")
 		}
 		op = plain
 	} else if p.command == "COALESCE" { // not in the table, which it reads
@@ -105,7 +105,7 @@ func build(p part, o Options) (built, error) {
 		o.Report("%" + p.command + "% is not supported and prints nothing")
 		op = nothing
 	} else {
-		return built{}, fmt.Errorf("%s is not known or not supported; remove it from the format", p.command)
+		return built{}, fmt.Errorf("%s is unknown or not supported; remove it from the format", p.command)
 	}
 	return built{text: limit(op, p.max, false), json: limit(op, p.max, true)}, nil
 }
@@ -355,7 +355,7 @@ var argumentOperators = map[string]func(part, Options) (operator, error){
 	"DOWNSTREAM_DIRECT_REMOTE_ADDRESS_WITHOUT_PORT": masked(directRemote, noInternal),
 	"HOSTNAME": func(p part, o Options) (operator, error) {
 		if p.hasArg {
-			return nil, errors.New("takes no argument")
+			return nil, errors.New("does not accept an argument")
 		}
 		return str(func(*record) string { return o.Hostname }), nil
 	},
@@ -393,7 +393,7 @@ var envoyOnly = func() map[string]bool {
 
 func environment(p part, o Options) (built, error) {
 	if p.arg == "" {
-		return built{}, errors.New("needs the name of a variable: ENVIRONMENT(NAME)")
+		return built{}, errors.New("requires a variable name: ENVIRONMENT(NAME)")
 	}
 	op := constant("-") // Envoy's value of a variable that is not set, in JSON and with omit_empty_values, too
 	if o.Env != nil {
@@ -434,7 +434,7 @@ func pathOperator(p part, _ Options) (operator, error) {
 	source, _, _ = strings.Cut(source, ":") // Envoy passes over the rest
 	query, source = orElse(query, "WQ"), orElse(source, "ORIG_OR_PATH")
 	if query != "WQ" && query != "NQ" {
-		return nil, fmt.Errorf("argument %q: wanted WQ or NQ", query)
+		return nil, fmt.Errorf("invalid argument %q: expected WQ or NQ", query)
 	}
 	var name, alt string
 	switch source {
@@ -445,7 +445,7 @@ func pathOperator(p part, _ Options) (operator, error) {
 	case "ORIG_OR_PATH":
 		name, alt = "x-envoy-original-path", ":path"
 	default:
-		return nil, fmt.Errorf("argument %q: wanted ORIG, PATH or ORIG_OR_PATH", source)
+		return nil, fmt.Errorf("invalid argument %q: expected ORIG, PATH or ORIG_OR_PATH", source)
 	}
 	return func(dst []byte, r *record) ([]byte, kind) {
 		v, ok := r.RequestHeader(name)
@@ -488,7 +488,7 @@ func grpcStatusOperator(p part, _ Options) (operator, error) {
 		form = "CAMEL_STRING"
 	case "CAMEL_STRING", "SNAKE_STRING", "NUMBER":
 	default:
-		return nil, fmt.Errorf("argument %q: wanted CAMEL_STRING, SNAKE_STRING or NUMBER", form)
+		return nil, fmt.Errorf("invalid argument %q: expected CAMEL_STRING, SNAKE_STRING or NUMBER", form)
 	}
 	return func(dst []byte, r *record) ([]byte, kind) {
 		code, ok := r.GRPCCode()

@@ -38,7 +38,7 @@ func FromProto(s *corev3.SubstitutionFormatString, o Options) (Line, error) {
 		}
 		return jsonLine{j}, nil
 	}
-	return nil, errors.New("format: neither text_format, text_format_source nor json_format is set")
+	return nil, errors.New("format: text_format, text_format_source or json_format is required")
 }
 
 // line keeps a nil *Format from becoming a Line that is not nil.

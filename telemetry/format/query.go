@@ -18,7 +18,7 @@ func queryOf(r *record) (query string, ok bool) {
 // write lines of its own into the log, as it can into Envoy's.
 func queryParam(p part, _ Options) (built, error) {
 	if p.arg == "" {
-		return built{}, errors.New("needs the name of a parameter in parentheses")
+		return built{}, errors.New("requires a query parameter name in parentheses")
 	}
 	name := p.arg
 	value := func(controls bool) operator {
@@ -44,7 +44,7 @@ func queryParams(p part, _ Options) (operator, error) {
 	switch p.arg {
 	case "", "ORIG", "DECODED":
 	default:
-		return nil, fmt.Errorf("argument %q: wanted ORIG or DECODED", p.arg)
+		return nil, fmt.Errorf("invalid argument %q: expected ORIG or DECODED", p.arg)
 	}
 	return func(dst []byte, r *record) ([]byte, kind) {
 		query, ok := queryOf(r)
@@ -130,7 +130,7 @@ func serverName(p part, _ Options) (operator, error) {
 	case "HOST":
 		names = []string{":authority"}
 	default:
-		return nil, fmt.Errorf("argument %q: wanted ORIG, HOST or ORIG_OR_HOST", p.arg)
+		return nil, fmt.Errorf("invalid argument %q: expected ORIG, HOST or ORIG_OR_HOST", p.arg)
 	}
 	host := func(r *record) string {
 		for _, n := range names {
@@ -148,5 +148,5 @@ func serverName(p part, _ Options) (operator, error) {
 	case "HOST_FIRST":
 		return str(func(r *record) string { return orElse(host(r), sni(r)) }), nil
 	}
-	return nil, fmt.Errorf("argument %q: wanted SNI_ONLY, SNI_FIRST or HOST_FIRST", p.arg)
+	return nil, fmt.Errorf("invalid argument %q: expected SNI_ONLY, SNI_FIRST or HOST_FIRST", p.arg)
 }

@@ -27,13 +27,13 @@ func anyMetadataOperator(p part, o Options) (operator, error) {
 	name, rest, _ := strings.Cut(p.arg, ":")
 	source, ok := metadataSources[name]
 	if !ok {
-		return nil, fmt.Errorf("metadata type %q is not known", name)
+		return nil, fmt.Errorf("unknown metadata type %q", name)
 	}
 	if source == telemetry.MetadataListener || source == telemetry.MetadataListenerFilterChain {
 		if o.Report == nil {
-			return nil, fmt.Errorf("metadata of type %s is not kept", name)
+			return nil, fmt.Errorf("metadata of type %s is not supported", name)
 		}
-		o.Report("%METADATA(" + p.arg + ")%: metadata of type " + name + " is not kept, so it prints nothing")
+		o.Report("%METADATA(" + p.arg + ")%: metadata of type " + name + " is not supported, so the operator prints nothing")
 	}
 	return metadataOperator(source, rest, o)
 }
@@ -42,7 +42,7 @@ func anyMetadataOperator(p part, o Options) (operator, error) {
 func metadataOperator(source telemetry.MetadataSource, arg string, o Options) (operator, error) {
 	path := strings.Split(arg, ":")
 	if arg == "" {
-		return nil, errors.New("needs a metadata namespace in parentheses")
+		return nil, errors.New("requires a metadata namespace in parentheses")
 	}
 	namespace, path := path[0], path[1:]
 	if source == telemetry.MetadataRequest && namespace == telemetry.AuthzNamespace && (len(path) == 0 || path[0] == "reason") {
@@ -94,7 +94,7 @@ func filterStateOperator(p part, _ Options) (operator, error) {
 	f := strings.SplitN(p.arg, ":", 3)
 	key, form, field := f[0], "TYPED", ""
 	if key == "" {
-		return nil, errors.New("needs a filter state key in parentheses")
+		return nil, errors.New("requires a filter state key in parentheses")
 	}
 	if len(f) > 1 {
 		form = f[1]
@@ -105,14 +105,14 @@ func filterStateOperator(p part, _ Options) (operator, error) {
 	switch form {
 	case "PLAIN", "TYPED":
 		if field != "" {
-			return nil, fmt.Errorf("argument %q: %s takes no field", p.arg, form)
+			return nil, fmt.Errorf("invalid argument %q: %s does not accept a field name", p.arg, form)
 		}
 	case "FIELD":
 		if field == "" {
-			return nil, fmt.Errorf("argument %q: FIELD needs the name of a field", p.arg)
+			return nil, fmt.Errorf("invalid argument %q: FIELD requires a field name", p.arg)
 		}
 	default:
-		return nil, fmt.Errorf("argument %q: wanted PLAIN, TYPED or FIELD:name", p.arg)
+		return nil, fmt.Errorf("invalid argument %q: expected PLAIN, TYPED or FIELD:name", p.arg)
 	}
 	if _, isPeer := (&record{}).StatePeer(key); isPeer {
 		return peerOperator(func(r *record) *telemetry.Peer { p, _ := r.StatePeer(key); return p }, form, field)
@@ -165,7 +165,7 @@ func peerOperator(peer func(*record) *telemetry.Peer, form, field string) (opera
 	case "FIELD":
 		getField, ok := telemetry.PeerFieldGetter(field)
 		if !ok {
-			return nil, fmt.Errorf("a peer has no field %q", field)
+			return nil, fmt.Errorf("peer metadata has no field %q", field)
 		}
 		return str(func(r *record) string {
 			if p := peer(r); p != nil {

@@ -76,7 +76,7 @@ func compileTime(format string) ([]timeStep, error) {
 		switch {
 		case step != nil:
 		case strings.HasPrefix(strings.TrimLeft(rest, "-_0^#123456789EO"), "n"):
-			return nil, errors.New("time format: %n would break the line") // Envoy refuses it, too
+			return nil, errors.New("time format: %n is not allowed because it inserts a line break") // Envoy refuses it, too
 		default:
 			step = plain("%" + rest[:n])
 		}

@@ -16,7 +16,7 @@ var clientCertKeys = []string{"by", "hash", "cert", "chain", "subject", "uri", "
 func clientCert(p part, _ Options) (operator, error) {
 	key := strings.ToLower(p.arg)
 	if !slices.Contains(clientCertKeys, key) {
-		return nil, fmt.Errorf("argument %q: wanted %s", p.arg, strings.Join(clientCertKeys, ", "))
+		return nil, fmt.Errorf("invalid argument %q: expected %s", p.arg, strings.Join(clientCertKeys, ", "))
 	}
 	return func(dst []byte, r *record) ([]byte, kind) {
 		rest, ok := telemetry.First(r.RequestHeaders, "x-forwarded-client-cert")

@@ -65,7 +65,7 @@ type Client struct {
 func New(s *corev3.HttpService, o Options) (*Client, error) {
 	u := s.GetHttpUri()
 	if u.GetCluster() == "" {
-		return nil, errors.New("http_uri.cluster is empty; name the collector's cluster")
+		return nil, errors.New("http_uri.cluster is empty; set it to the collector's cluster")
 	}
 	c, err := NewFor(u.GetCluster(), u.GetUri(), "", o)
 	if err != nil {
@@ -94,7 +94,7 @@ func addHeader(h *corev3.HeaderValue, o Options, add func(name, value string)) e
 	return nil
 }
 
-var errNoDialer = errors.New("no dialer for collectors")
+var errNoDialer = errors.New("no dialer is configured for collectors")
 
 // NewFor posts to uri, a path or a full URI, of a cluster. host is the Host header; "": the URI's, or else the cluster's ([Host]).
 func NewFor(cluster, uri, host string, o Options) (*Client, error) {
@@ -192,11 +192,11 @@ func (c *Client) Send(ctx context.Context, contentType string, body []byte) (ans
 	answer, err = io.ReadAll(io.LimitReader(resp.Body, largestAnswer)) // to its end, so that the connection can be used again
 	if resp.StatusCode >= 200 && resp.StatusCode <= 299 {
 		if err != nil {
-			return nil, &delivery.Later{Err: fmt.Errorf("the collector's answer is cut off: %w", err)}
+			return nil, &delivery.Later{Err: fmt.Errorf("the collector's response is truncated: %w", err)}
 		}
 		return answer, nil
 	}
-	err = fmt.Errorf("collector answered %s", resp.Status)
+	err = fmt.Errorf("collector responded with %s", resp.Status)
 	switch resp.StatusCode {
 	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		return nil, &delivery.Later{Err: err, After: retryAfter(resp.Header.Get("Retry-After"))}

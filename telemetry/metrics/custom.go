@@ -35,7 +35,7 @@ func define(p *policy, c *stats.PluginConfig, env *cel.Env, report func(f string
 		taken := slices.Contains(metricNames[:], name) || name == buildInfo ||
 			slices.ContainsFunc(p.custom, func(o *definition) bool { return o.name == name })
 		if taken {
-			report("%s: there is a metric of that name already, which stays as it is", where)
+			report("%s: a metric with this name already exists; the new definition is ignored", where)
 			continue
 		}
 		program, err := env.Compile(d.GetValue())
@@ -44,7 +44,7 @@ func define(p *policy, c *stats.PluginConfig, env *cel.Env, report func(f string
 			continue
 		}
 		for _, attribute := range program.Unavailable() {
-			report("%s.value: the attribute %s is not known and is never there", where, attribute)
+			report("%s.value: attribute %s is not supported and is always unset", where, attribute)
 		}
 		out := &definition{name: name, kind: d.GetType(), source: d.GetValue(), value: program}
 		for _, m := range c.GetMetrics() {
@@ -53,7 +53,7 @@ func define(p *policy, c *stats.PluginConfig, env *cel.Env, report func(f string
 			}
 			if m.GetDrop() { // as in Istio's proxy, which only drops its own metrics
 				if m.GetName() != "" {
-					report("metrics[%s].drop: it is for Istio's own metrics; to have none of this one, take its definition away", m.GetName())
+					report("metrics[%s].drop: only applies to Istio's standard metrics; to disable a custom metric, remove its definition", m.GetName())
 				}
 				continue
 			}

@@ -31,7 +31,7 @@ func TestDefinitions(t *testing.T) {
 			{Name: "errors", Drop: true},
 		},
 	})
-	if all := strings.Join(unhonoured, "\n"); len(unhonoured) != 5 || strings.Count(all, "there is a metric of that name already") != 3 ||
+	if all := strings.Join(unhonoured, "\n"); len(unhonoured) != 5 || strings.Count(all, "a metric with this name already exists") != 3 ||
 		!strings.Contains(all, "definitions[broken].value") || !strings.Contains(all, "metrics[errors].drop") {
 		t.Errorf("reported %q", unhonoured)
 	}

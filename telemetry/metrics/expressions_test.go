@@ -51,7 +51,7 @@ func TestMatch(t *testing.T) {
 		{Name: "response_bytes", Match: "request.path ==", Drop: true},
 		{Name: "request_bytes", Match: "request.pth == '/'", Drop: true},
 	}})
-	if all := strings.Join(unhonoured, "\n"); len(unhonoured) != 2 || !strings.Contains(all, "metrics[response_bytes].match") || !strings.Contains(all, "metrics[request_bytes].match: the attribute request.pth") {
+	if all := strings.Join(unhonoured, "\n"); len(unhonoured) != 2 || !strings.Contains(all, "metrics[response_bytes].match") || !strings.Contains(all, "metrics[request_bytes].match: attribute request.pth") {
 		t.Errorf("reported %q", unhonoured)
 	}
 	for _, r := range []telemetry.Record{

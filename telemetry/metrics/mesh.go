@@ -395,8 +395,8 @@ func (m *Mesh) cellLocked(id cellID) *cell {
 // spillLocked is the series of what does not fit: no peer labels, but nothing is lost from the totals.
 func (m *Mesh) spillLocked(k key) *series {
 	if m.overflow.Add(1) == 1 {
-		m.opts.Logger.Warn("Istio's metrics have as many label sets as are kept; further ones are counted together, with unknown labels. "+
-			"See /series on the admin port for the labels that have many values, and take these away with a Telemetry resource (tagOverrides)",
+		m.opts.Logger.Warn("reached the limit on label sets for Istio metrics; new label sets are merged into one series with the label value unknown. "+
+			"Find the high-cardinality labels at /series on the admin port and remove them with tagOverrides in a Telemetry resource",
 			"label_sets", m.opts.MaxSeries)
 	}
 	s := m.spill[k.shape]

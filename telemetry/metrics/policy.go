@@ -106,10 +106,10 @@ func compile(c *stats.PluginConfig, env *cel.Env) (p *policy, interval time.Dura
 		p.idle = d + graceful
 	}
 	if r := c.GetReporter(); r != stats.Reporter_SERVER_GATEWAY {
-		report("reporter: %v (a waypoint reports as SERVER_GATEWAY, and that is what is done)", r)
+		report("reporter: %v is ignored; a waypoint always reports as SERVER_GATEWAY", r)
 	}
 	if prefix := c.GetStatPrefix(); prefix != "" && prefix != "istio_" && prefix != "istio" {
-		report("stat_prefix: %q (deprecated; metrics are called istio_*)", prefix)
+		report("stat_prefix: %q is deprecated and ignored; metrics are always named istio_*", prefix)
 	}
 	define(p, c, env, report)
 	for _, m := range c.GetMetrics() {
@@ -143,7 +143,7 @@ func compileMetric(p *policy, m *stats.MetricConfig, env *cel.Env, report func(s
 		i := slices.Index(metricNames[:], "istio_"+strings.TrimPrefix(name, "istio_"))
 		if i < 0 {
 			if !slices.ContainsFunc(p.custom, func(d *definition) bool { return d.name == "istio_"+promName(name) }) {
-				report("metrics[%s]: no such metric", name)
+				report("metrics[%s]: unknown metric", name)
 			}
 			return
 		}
@@ -168,7 +168,7 @@ func compileRule(m *stats.MetricConfig, all *expressions, env *cel.Env, report f
 			return 0, false
 		}
 		for _, name := range unavailable {
-			report("%s.%s: the attribute %s is not known and is never there", where, field, name)
+			report("%s.%s: attribute %s is not supported and is always unset", where, field, name)
 		}
 		return i, true
 	}
@@ -188,7 +188,7 @@ func compileRule(m *stats.MetricConfig, all *expressions, env *cel.Env, report f
 		source := m.GetDimensions()[name]
 		a := assignment{name: labelName(name), expression: constant}
 		if a.name == "" || a.name == bucketLabel || strings.HasPrefix(a.name, "__") {
-			report("%s.dimensions[%s]: Prometheus has no such label, or has it for itself", where, name)
+			report("%s.dimensions[%s]: the label name is invalid or reserved in Prometheus", where, name)
 			continue
 		}
 		var ok bool

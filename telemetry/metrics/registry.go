@@ -50,8 +50,8 @@ func NewRegistry(o MeshOptions, log *slog.Logger) *Registry {
 	r := &Registry{
 		Mesh: NewMesh(o), Stats: NewStats(), Decisions: NewDecisions(time.Now), Routes: &Routes{},
 		proxy: prometheus.NewRegistry(), agent: prometheus.NewRegistry(), log: log,
-		failures: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "scrape_failures_total", Help: "Failed scrapes, by what was scraped."}, []string{"type"}),
-		scrapes:  prometheus.NewCounter(prometheus.CounterOpts{Name: "scrapes_total", Help: "Scrapes of the merged metrics."}),
+		failures: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "scrape_failures_total", Help: "Failed metrics scrapes, by source."}, []string{"type"}),
+		scrapes:  prometheus.NewCounter(prometheus.CounterOpts{Name: "scrapes_total", Help: "Scrapes of the merged metrics endpoint."}),
 	}
 	r.Proxy, r.Agent = r.proxy, prometheus.WrapRegistererWithPrefix(AgentPrefix, r.agent)
 	r.Agent.MustRegister(r.failures, r.scrapes,

@@ -48,7 +48,7 @@ func New(g *corev3.GrpcService, h *corev3.HttpService, o httpservice.Options) (*
 		return &Collector{Timeout: client.Timeout, Close: client.Close, way: func() (Way, error) { return HTTP{client}, nil }}, nil
 	}
 	if g == nil {
-		return nil, errors.New("neither grpc_service nor http_service is set; name a collector")
+		return nil, errors.New("grpc_service or http_service is required")
 	}
 	remote, err := httpservice.NewRemote(g, o)
 	if err != nil {

@@ -28,7 +28,7 @@ func (f Filter) Check() error {
 	if n, err := strconv.Atoi(strings.TrimSuffix(strings.ToLower(f.Status), "xx")); err == nil && (n >= 1 && n <= 5 || n >= 100 && n <= 599) {
 		return nil
 	}
-	return fmt.Errorf("status %q is not known: want a status such as 503, a class such as 5xx, denied, or failed", f.Status)
+	return fmt.Errorf("invalid status %q: must be a status code such as 503, a class such as 5xx, denied or failed", f.Status)
 }
 
 const (

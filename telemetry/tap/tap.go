@@ -27,7 +27,7 @@ const (
 )
 
 // ErrTooMany is returned when MaxWatchers look already.
-var ErrTooMany = errors.New("too many look at requests already: close a window")
+var ErrTooMany = errors.New("too many tap sessions are open: close an admin UI tab or stop a waypoint tap command")
 
 // Tap hands finished requests on to watchers. The zero value is ready; all methods may be called from any goroutine, and those of a nil *Tap do nothing.
 type Tap struct {

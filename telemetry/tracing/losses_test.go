@@ -50,7 +50,7 @@ func TestLogNamesProviderAndCluster(t *testing.T) {
 	span.Finish(record(), "op")
 	closeProvider(t, p)
 	const zipkin = `provider=envoy.tracers.zipkin cluster=outbound|9411||zipkin.istio-system.svc.cluster.local error="`
-	if want := `level=WARN msg="spans are lost: they do not reach the trace collector" ` + zipkin + `collector answered 403 Forbidden" lost=1`; strings.TrimSpace(log.take()) != want {
+	if want := `level=WARN msg="dropped spans that could not be delivered to the trace collector" ` + zipkin + `collector responded with 403 Forbidden" lost=1`; strings.TrimSpace(log.take()) != want {
 		t.Errorf("no line %s", want)
 	}
 
@@ -61,14 +61,14 @@ func TestLogNamesProviderAndCluster(t *testing.T) {
 			t.Fatal("Datadog is supported")
 		}
 	}
-	if got, want := log.take(), `level=WARN msg="requests are not traced: the configuration is not supported" provider=envoy.tracers.datadog `+
+	if got, want := log.take(), `level=WARN msg="tracing is disabled because its configuration is not supported" provider=envoy.tracers.datadog `+
 		`cluster=outbound|8126||agent.obs.svc.cluster.local error="type type.googleapis.com/envoy.config.trace.v3.DatadogConfig is not supported; use zipkin or opentelemetry"`; strings.TrimSpace(got) != want {
 		t.Errorf("logged %s, want %s", got, want)
 	}
 	if _, _, err := p.Tracer(parseTracing(t, strings.Replace(zipkinConfig(""), `"client_sampling"`, `"spawn_upstream_span":true,"client_sampling"`, 1)), DefaultRequestID); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := log.take(), `level=WARN msg="requests are traced, but not all as configured" `+zipkin+`tracing.spawn_upstream_span: there is one span per request"`; strings.TrimSpace(got) != want {
+	if got, want := log.take(), `level=WARN msg="tracing is enabled, but some of its settings are not supported" `+zipkin+`tracing.spawn_upstream_span: ignored; only one span is created per request"`; strings.TrimSpace(got) != want {
 		t.Errorf("logged %s, want %s", got, want)
 	}
 	closeProvider(t, p)

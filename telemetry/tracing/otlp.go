@@ -22,15 +22,15 @@ import (
 // reportOTel names the fields of an OpenTelemetryConfig that have no effect here.
 func reportOTel(c *tracev3.OpenTelemetryConfig, report func(string, ...any)) {
 	if s := c.GetSampler(); s != nil && rootsPerMinute(s) == 0 {
-		report("sampler %s: random_sampling decides", s.GetName())
+		report("sampler %s: not supported; using random_sampling", s.GetName())
 	}
 	for _, d := range c.GetResourceDetectors() {
 		if detector(d) == nil {
-			report("resource_detectors %s: not known", d.GetName())
+			report("resource_detectors %s: not supported", d.GetName())
 		}
 	}
 	if c.GetMaxCacheSize() != nil {
-		report("max_cache_size: the queue has the process' size")
+		report("max_cache_size: ignored; the span queue has a fixed size")
 	}
 }
 

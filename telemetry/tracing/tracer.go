@@ -67,10 +67,10 @@ func (p *Provider) Tracer(c *hcmv3.HttpConnectionManager_Tracing, id RequestIDCo
 		t.maxPath = int(v.GetValue())
 	}
 	if c.GetSpawnUpstreamSpan().GetValue() {
-		report("spawn_upstream_span: there is one span per request")
+		report("spawn_upstream_span: ignored; only one span is created per request")
 	}
 	if c.GetUpstreamOperation() != "" {
-		report("upstream_operation: there is one span per request")
+		report("upstream_operation: ignored; only one span is created per request")
 	}
 	o := p.opts.Format
 	o.OmitEmpty = true
@@ -93,12 +93,12 @@ func (p *Provider) Tracer(c *hcmv3.HttpConnectionManager_Tracing, id RequestIDCo
 	}
 	if provider := c.GetProvider(); provider != nil {
 		if err = t.setProvider(provider, report); err != nil {
-			p.refused(provider, "requests are not traced: the configuration is not supported", err.Error())
+			p.refused(provider, "tracing is disabled because its configuration is not supported", err.Error())
 			return t, unhonoured, fmt.Errorf("tracing.provider %s: %w", provider.GetName(), err)
 		}
 		runtime.AddCleanup(t, p.release, t.exporter)
 		if len(unhonoured) > 0 {
-			p.refused(provider, "requests are traced, but not all as configured", strings.Join(unhonoured, "; "))
+			p.refused(provider, "tracing is enabled, but some of its settings are not supported", strings.Join(unhonoured, "; "))
 		}
 	}
 	return t, unhonoured, nil
@@ -119,7 +119,7 @@ func (t *Tracer) setProvider(c *tracev3.Tracing_Http, report func(string, ...any
 		t.wide, t.timestamped = z.GetTraceId_128Bit(), z.GetTimestampTraceIds()
 		t.shareSpan = z.GetSharedSpanContext() == nil || z.GetSharedSpanContext().GetValue() // Envoy's default is true
 		if z.GetSplitSpansForRequest() {
-			report("provider %s.split_spans_for_request: there is one span per request", c.GetName())
+			report("provider %s.split_spans_for_request: ignored; only one span is created per request", c.GetName())
 		}
 		var err error
 		t.exporter, err = t.provider.acquire(c, func() (*exporter, error) { return newZipkin(z, &t.provider.opts) })

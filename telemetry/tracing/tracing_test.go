@@ -469,7 +469,7 @@ func TestRefusedAndReported(t *testing.T) {
 		{`{"provider":{"name":"envoy.tracers.datadog","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.DatadogConfig"}}}`, "envoy.tracers.datadog: type type.googleapis.com/envoy.config.trace.v3.DatadogConfig is not supported"},
 		{`{"provider":{"name":"envoy.tracers.skywalking","typed_config":{"@type":"type.googleapis.com/envoy.config.trace.v3.SkyWalkingConfig"}}}`, "SkyWalkingConfig is not supported"},
 		{`{"operation":"%NOPE%"}`, "tracing.operation: operator %NOPE%"},
-		{otelConfig(`"max_cache_size":null`), "neither grpc_service nor http_service"},
+		{otelConfig(`"max_cache_size":null`), "grpc_service or http_service is required"},
 		{otelConfig(`"grpc_service":{"google_grpc":{"target_uri":"x"}}`), "google_grpc is not supported"},
 		{strings.Replace(zipkinConfig(""), "outbound|9411||zipkin.istio-system.svc.cluster.local", "", 1), "collector_cluster is empty"},
 	} {

@@ -31,7 +31,7 @@ func (s *Server) healthcheck(passes bool) http.HandlerFunc {
 // reopenLogs is what logrotate's postrotate script asks for. Standard output needs none of it.
 func (s *Server) reopenLogs(w http.ResponseWriter, _ *http.Request) {
 	if err := s.src.ReopenLogs(); err != nil {
-		s.log.Warn("access logs are not all opened anew", "error", err)
+		s.log.Warn("failed to reopen some access logs", "error", err)
 		http.Error(w, err.Error(), http.StatusInternalServerError)
 		return
 	}

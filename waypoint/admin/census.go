@@ -57,22 +57,22 @@ func (s *Server) census() *census {
 func (c *census) write(w http.ResponseWriter) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	line := func(format string, args ...any) { _, _ = fmt.Fprintf(t, format+"\n", args...) }
-	line("fields set in the configuration in force:")
+	line("fields set in the active configuration, by class:")
 	for class := fields.Honoured; class <= fields.Refused; class++ {
 		line("  %s\t%d", class, c.Counts[class.String()])
 	}
-	line("\nfields not honoured: %d", len(c.Fields))
+	line("\nunsupported or ignored fields: %d", len(c.Fields))
 	if len(c.Fields) > 0 {
 		line("  CLASS\tCOUNT\tFIELD\tWHY\tRESOURCE\tEXAMPLE")
 	}
 	for _, f := range c.Fields {
 		line("  %s\t%d\t%s\t%s\t%s\t%s", f.Class, f.Count, f.Path, f.Why, f.Resource, f.Example)
 	}
-	line("\nparts of which the last good version stays in force: %d", len(c.Behind))
+	line("\nparts still using their last valid version: %d", len(c.Behind))
 	for _, b := range c.Behind {
 		line("  %s\t%s", b.Resource, b.Reason)
 	}
-	line("\nparts that serve nobody: %d", len(c.Refusals))
+	line("\nparts that fail closed: %d", len(c.Refusals))
 	for _, r := range c.Refusals {
 		line("  %s\t%s", r.Resource, r.Reason)
 	}
@@ -80,7 +80,7 @@ func (c *census) write(w http.ResponseWriter) {
 	for _, n := range c.Notes {
 		line("  %s\t%s", n.Resource, n.Text)
 	}
-	line("\nsettings without their effect: %d", len(c.Settings))
+	line("\nignored settings: %d", len(c.Settings))
 	for _, s := range c.Settings {
 		line("  %s\t%s\t%s", s.Field, s.Value, s.Why)
 	}

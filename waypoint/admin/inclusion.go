@@ -54,7 +54,7 @@ func (list inclusion) without(stats *metrics.Stats, candidates metrics.Source) (
 		if !matched[i] {
 			out = append(out, bootstrap.Report{
 				Field: "annotation sidecar.istio.io/" + list[i].setting + " or ProxyConfig.proxyStatsMatcher", Value: list[i].text,
-				Why: "no statistic that there is here, or the configuration in force gives rise to, has such a name",
+				Why: "matches no statistic that gowaypoint exports with the active configuration",
 			})
 		}
 	}

@@ -18,9 +18,9 @@ func localOnly(next http.Handler) http.Handler {
 		case !isLocal(r):
 			http.Error(w, "Only requests from localhost are allowed", http.StatusForbidden)
 		case r.Host != "" && !isLoopback(r.Host): // HTTP/1.0 may leave it out, and no browser does
-			http.Error(w, "This answers to localhost and loopback addresses only, not to another host name", http.StatusForbidden)
+			http.Error(w, "The Host header must be localhost or a loopback address", http.StatusForbidden)
 		case !ownOrigin(r):
-			http.Error(w, "Pages of other sites are not answered", http.StatusForbidden)
+			http.Error(w, "Cross-site requests are not allowed", http.StatusForbidden)
 		default:
 			next.ServeHTTP(w, r)
 		}

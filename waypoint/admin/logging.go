@@ -45,13 +45,13 @@ func logChanges(q url.Values) ([]setting, error) {
 			for item := range strings.SplitSeq(value, ",") {
 				name, level, ok := strings.Cut(item, ":")
 				if !ok || name == "" {
-					return nil, fmt.Errorf("%q is not name:level", item)
+					return nil, fmt.Errorf("invalid entry %q: expected name:level", item)
 				}
 				out = append(out, setting{name, level})
 			}
 			return out, nil
 		case "":
-			return nil, errors.New("a logger without a name")
+			return nil, errors.New("logger name is empty")
 		default:
 			return []setting{{key, value}}, nil
 		}

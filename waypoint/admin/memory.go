@@ -38,5 +38,5 @@ func readMetrics(names ...string) []metrics.Sample {
 // contentionPage answers /contention. Envoy counts cycles there; Go knows the time.
 func (s *Server) contentionPage(w http.ResponseWriter, _ *http.Request) {
 	v := readMetrics("/sync/mutex/wait/total:seconds")
-	say(w, http.StatusOK, plainText, fmt.Sprintf("all goroutines together waited %.6f s for locks; by place: /debug/pprof/mutex\n", v[0].Value.Float64()))
+	say(w, http.StatusOK, plainText, fmt.Sprintf("goroutines have waited a total of %.6f s for locks; see /debug/pprof/mutex for details\n", v[0].Value.Float64()))
 }

@@ -22,41 +22,41 @@ type page struct {
 // pages lists the admin port, sorted by path. /help and / are made from it.
 func (s *Server) pages() []page {
 	// Envoy's profilers write a file, which a read-only root has no place for.
-	noProfiler := fixed(http.StatusNotImplemented, plainText, "no file is written here: GET /debug/pprof/profile?seconds=30 or /debug/pprof/heap\n")
+	noProfiler := fixed(http.StatusNotImplemented, plainText, "not supported: use GET /debug/pprof/profile?seconds=30 or /debug/pprof/heap instead\n")
 	// No rather than nothing: the counters are Prometheus's, which takes a fall for a restart of the process.
-	noReset := fixed(http.StatusNotImplemented, plainText, "counters are not reset here: subtract two readings, or restart the pod\n")
+	noReset := fixed(http.StatusNotImplemented, plainText, "counters cannot be reset: compare two readings, or restart the pod\n")
 	// There is no runtime layer that could override anything.
 	noRuntime := fixed(http.StatusOK, jsonText, "{\n \"layers\": [],\n \"entries\": {}\n}\n")
 	return []page{
-		{"/census", "configuration that is set and not honoured (or ?format=json)", false, s.censusPage},
+		{"/census", "report of unsupported configuration (?format=json)", false, s.censusPage},
 		{"/certs", "certificates in use", false, s.certsPage},
-		{"/clusters", "upstream clusters and their endpoints (or ?format=json)", false, s.clustersPage},
-		{"/config_dump", "configuration as received (?resource, ?mask, ?name_regex, ?include_eds)", false, s.configDumpPage},
+		{"/clusters", "upstream clusters and their endpoints (?format=json)", false, s.clustersPage},
+		{"/config_dump", "configuration received from istiod (?resource, ?mask, ?name_regex, ?include_eds)", false, s.configDumpPage},
 		{"/contention", "time spent waiting for locks", false, s.contentionPage},
-		{"/cpuprofiler", "not here: see /debug/pprof/profile", true, noProfiler},
-		{"/debug/pprof/", "profiles of the Go runtime", false, profiles().ServeHTTP},
-		{"/drain_listeners", "drain (?graceful, ?skip_exit, ?inboundonly)", true, s.drainListeners},
-		{"/healthcheck/fail", "make /ready say DRAINING", true, s.healthcheck(false)},
+		{"/cpuprofiler", "not supported; use /debug/pprof/profile", true, noProfiler},
+		{"/debug/pprof/", "Go runtime profiles", false, profiles().ServeHTTP},
+		{"/drain_listeners", "drain the listeners (?graceful, ?skip_exit, ?inboundonly)", true, s.drainListeners},
+		{"/healthcheck/fail", "make /ready report DRAINING", true, s.healthcheck(false)},
 		{"/healthcheck/ok", "undo /healthcheck/fail", true, s.healthcheck(true)},
-		{"/heapprofiler", "not here: see /debug/pprof/heap", true, noProfiler},
-		{"/help", "this list", false, s.helpPage},
-		{"/hot_restart_version", "there is no hot restart", false, fixed(http.StatusOK, plainText, hotRestart+"\n")},
-		{"/init_dump", "what start-up still waits for", false, s.initDumpPage},
-		{"/listeners", "bound listeners (or ?format=json)", false, s.listenersPage},
-		{"/logging", "log levels; change with ?level=, ?<logger>=, ?paths=", true, s.loggingPage},
-		{"/memory", "memory in use", false, s.memoryPage},
+		{"/heapprofiler", "not supported; use /debug/pprof/heap", true, noProfiler},
+		{"/help", "list of admin endpoints", false, s.helpPage},
+		{"/hot_restart_version", "fixed value; hot restart is not supported", false, fixed(http.StatusOK, plainText, hotRestart+"\n")},
+		{"/init_dump", "resources that startup is still waiting for", false, s.initDumpPage},
+		{"/listeners", "bound listeners (?format=json)", false, s.listenersPage},
+		{"/logging", "show or change log levels (?level=, ?<logger>=, ?paths=)", true, s.loggingPage},
+		{"/memory", "memory usage", false, s.memoryPage},
 		{"/quitquitquit", "exit without draining", true, s.quit("handling /quitquitquit on the admin port")},
-		{"/ready", "state; 200 when LIVE", false, s.readyPage},
-		{"/reopen_logs", "open the files of access logs anew, after a rotation", true, s.reopenLogs},
-		{"/reset_counters", "refused: Prometheus counters do not go back", true, noReset},
-		{"/runtime", "runtime values (there are none)", false, noRuntime},
-		{"/series", "label sets of Istio's metrics, and the labels that make them many (or ?format=json)", false, s.seriesPage},
+		{"/ready", "server state; status 200 when LIVE", false, s.readyPage},
+		{"/reopen_logs", "reopen access log files after rotation", true, s.reopenLogs},
+		{"/reset_counters", "not supported; Prometheus counters are never reset", true, noReset},
+		{"/runtime", "Envoy runtime values (always empty)", false, noRuntime},
+		{"/series", "number of label sets in Istio's metrics, and their high-cardinality labels (?format=json)", false, s.seriesPage},
 		{"/server_info", "version, state, options and node", false, s.serverInfoPage},
-		{"/services", "services with their endpoints, policies and routes (?host= for one of them)", false, s.servicesPage},
+		{"/services", "services with their endpoints, policies and routes (?host= selects one)", false, s.servicesPage},
 		{"/stats", "counters and gauges (?filter=, ?usedonly, ?format=text|json|prometheus)", false, s.statsPage},
-		{"/stats/prometheus", "all metrics in Prometheus's format (?filter=)", false, filtered(s.src.Registry().ProxyHandler())},
-		{"/tap", "requests as they end, a line of JSON each (?service, ?path, ?status, ?client, ?cause)", false, s.tapPage},
-		{"/top", "requests by route, and decisions by policy, for waypoint top", false, s.topPage},
+		{"/stats/prometheus", "all metrics in Prometheus format (?filter=)", false, filtered(s.src.Registry().ProxyHandler())},
+		{"/tap", "live stream of completed requests as JSON lines (?service, ?path, ?status, ?client, ?cause)", false, s.tapPage},
+		{"/top", "request totals by route and decisions by policy, used by waypoint top", false, s.topPage},
 	}
 }
 

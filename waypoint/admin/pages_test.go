@@ -295,7 +295,7 @@ func TestSeries(t *testing.T) {
 		chain.ObserveHTTP(&telemetry.Record{Start: time.Now(), ResponseCode: 200 + i})
 	}
 	got := w.get("/series")
-	for _, want := range []string{"label sets: 7 of 10000; one that is not used for 25h0m0s is forgotten, or for 10m0s when there are more than half of that\n", "refused since the start: 0;", "response_code                   7\n"} {
+	for _, want := range []string{"label sets: 7 of 10000; unused label sets expire after 25h0m0s, or after 10m0s when more than half of the limit is in use\n", "over the limit since startup: 0;", "response_code                   7\n"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in\n%s", want, got)
 		}
@@ -314,7 +314,7 @@ func TestSeries(t *testing.T) {
 func TestCensus(t *testing.T) {
 	w := newWorld(t) // without filters and routes compiled, chains are refused: a long report
 	got := w.get("/census")
-	for _, want := range []string{"fields set in the configuration in force:", "honoured", "parts that serve nobody: ", "Listener main_internal, filter chain", "env FOO"} {
+	for _, want := range []string{"fields set in the active configuration, by class:", "honoured", "parts that fail closed: ", "Listener main_internal, filter chain", "env FOO"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in\n%s", want, got)
 		}

@@ -74,7 +74,7 @@ func (s *Server) Listen() (err error) {
 		}
 		if p == &s.admin && !p.addr().(*net.TCPAddr).IP.IsLoopback() {
 			s.Close()
-			return fmt.Errorf("admin: address %s is not loopback: the admin port has no authentication", p.address)
+			return fmt.Errorf("admin: address %s must be a loopback address, because the admin port has no authentication", p.address)
 		}
 	}
 	return nil

@@ -62,7 +62,7 @@ func (s *Server) servicesPage(w http.ResponseWriter, r *http.Request) {
 		}
 	})
 	if only != "" && len(all) == 0 {
-		http.Error(w, "there is no service "+only, http.StatusNotFound)
+		http.Error(w, "unknown service "+only, http.StatusNotFound)
 		return
 	}
 	out := []*service{}

@@ -24,7 +24,7 @@ func (s *Server) statsPage(w http.ResponseWriter, r *http.Request) {
 	case "json":
 		write, contentType = s.src.Registry().Stats.WriteJSON, jsonText
 	default:
-		http.Error(w, "format "+format+" is not known; usage: /stats?format=(text|json|prometheus)", http.StatusBadRequest)
+		http.Error(w, "unknown format "+format+"; usage: /stats?format=(text|json|prometheus)", http.StatusBadRequest)
 		return
 	}
 	w.Header().Set("Content-Type", contentType)

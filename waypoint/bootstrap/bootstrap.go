@@ -164,7 +164,7 @@ func Load(o Options) (*Bootstrap, error) {
 	b.MaxConnections = maxConnections(b.ProxyConfig, env)
 	b.FileDebounce = env.duration("FILE_DEBOUNCE_DURATION", 100*time.Millisecond)
 	if !env.boolean("HTTP_STRIP_FRAGMENT_FROM_PATH_UNSAFE_IF_DISABLED", true) {
-		rep.add(true, "env HTTP_STRIP_FRAGMENT_FROM_PATH_UNSAFE_IF_DISABLED", "false", "fragments are stripped all the same, so that policy and backend see one path")
+		rep.add(true, "env HTTP_STRIP_FRAGMENT_FROM_PATH_UNSAFE_IF_DISABLED", "false", "URL fragments are always stripped, so that policies and the backend see the same path")
 	}
 	if err := b.buildIdentity(env); err != nil {
 		return nil, err
@@ -198,7 +198,7 @@ func (b *Bootstrap) readPodInfo(env environ) error {
 		return err
 	}
 	if _, ok := b.Annotations["sidecar.istio.io/bootstrapOverride"]; ok {
-		env.rep.add(true, "annotation sidecar.istio.io/bootstrapOverride", b.Annotations["sidecar.istio.io/bootstrapOverride"], "there is no Envoy bootstrap to override")
+		env.rep.add(true, "annotation sidecar.istio.io/bootstrapOverride", b.Annotations["sidecar.istio.io/bootstrapOverride"], "gowaypoint does not use an Envoy bootstrap configuration")
 	}
 	return nil
 }
@@ -236,7 +236,7 @@ func (b *Bootstrap) buildProxyConfig(env environ) error {
 	if v, ok := b.Annotations["status.sidecar.istio.io/port"]; ok {
 		port, err := strconv.ParseUint(v, 10, 16)
 		if err != nil {
-			return fmt.Errorf("annotation status.sidecar.istio.io/port is %q: want a port number", v)
+			return fmt.Errorf("invalid annotation status.sidecar.istio.io/port %q: must be a port number", v)
 		}
 		pc.StatusPort = int32(port) //nolint:gosec // parsed as 16 bits
 	}
@@ -254,15 +254,15 @@ func (b *Bootstrap) buildProxyConfig(env environ) error {
 
 func validateProxyConfig(pc *meshv1.ProxyConfig) error {
 	if _, _, err := net.SplitHostPort(pc.GetDiscoveryAddress()); err != nil {
-		return fmt.Errorf("discoveryAddress is %q: want host:port of istiod: %w", pc.GetDiscoveryAddress(), err)
+		return fmt.Errorf("invalid discoveryAddress %q: must be istiod's host:port: %w", pc.GetDiscoveryAddress(), err)
 	}
 	for name, port := range map[string]int32{"proxyAdminPort": pc.GetProxyAdminPort(), "statusPort": pc.GetStatusPort()} {
 		if port < 1 || port > 65535 {
-			return fmt.Errorf("ProxyConfig.%s is %d: want a port number", name, port)
+			return fmt.Errorf("invalid ProxyConfig.%s %d: must be a port number", name, port)
 		}
 	}
 	if pc.GetConcurrency().GetValue() < 0 {
-		return fmt.Errorf("ProxyConfig.concurrency is %d: want 0 or more", pc.GetConcurrency().GetValue())
+		return fmt.Errorf("invalid ProxyConfig.concurrency %d: must not be negative", pc.GetConcurrency().GetValue())
 	}
 	if pc.GetTerminationDrainDuration().AsDuration() < 0 || pc.GetDrainDuration().AsDuration() < 0 {
 		return errors.New("ProxyConfig.drainDuration and terminationDrainDuration must not be negative")
@@ -299,7 +299,7 @@ func instanceIPs(first string, interfaces func() ([]net.Addr, error)) ([]netip.A
 		}
 	}
 	if len(out) == 0 {
-		return nil, errors.New("INSTANCE_IP is not set and no interface has an address: istiod finds this pod by its IP")
+		return nil, errors.New("INSTANCE_IP is not set and no network interface has an address; istiod needs the IP to identify this pod")
 	}
 	return out, nil
 }

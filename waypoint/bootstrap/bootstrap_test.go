@@ -170,8 +170,8 @@ func TestParseFlags(t *testing.T) {
 		{args: "proxy|sidecar", err: `role "sidecar" is not supported`},
 		{args: "proxy", err: `role "" is not supported`},
 		{args: "waypoint|extra", err: "unexpected argument"},
-		{args: "waypoint|--concurrency=-1", err: "want a number"},
-		{args: "waypoint|--domain", err: "needs a value"},
+		{args: "waypoint|--concurrency=-1", err: "must be a number"},
+		{args: "waypoint|--domain", err: "requires a value"},
 		{args: "waypoint|--profiling=false", want: func(Flags) bool { return true }, rep: 1},
 	} {
 		f, rep, err := ParseFlags(strings.Split(tc.args, "|"))

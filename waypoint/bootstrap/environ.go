@@ -34,7 +34,7 @@ func envValue[T any](e environ, name string, def T, parse func(string) (T, error
 	}
 	v, err := parse(text)
 	if err != nil {
-		e.rep.add(true, "env "+name, text, fmt.Sprintf("does not parse (%v); the default %v is used", err, def))
+		e.rep.add(true, "env "+name, text, fmt.Sprintf("invalid value (%v); using the default %v", err, def))
 		return def
 	}
 	return v
@@ -55,7 +55,7 @@ func (e environ) port(name string, def int) int {
 	return envValue(e, name, def, func(s string) (int, error) {
 		n, err := strconv.Atoi(s)
 		if err == nil && (n < 0 || n > 65535) {
-			err = fmt.Errorf("a port is at most 65535")
+			err = fmt.Errorf("port must not exceed 65535")
 		}
 		return n, err
 	})
@@ -79,33 +79,33 @@ var notHonoured = map[string]struct {
 	loud     bool
 	why      string
 }{
-	"PROV_CERT":                               {"", true, "client certificates towards istiod are not used; the service account token is"},
-	"XDS_AUTH_PROVIDER":                       {"", true, "only the service account token authenticates to istiod"},
+	"PROV_CERT":                               {"", true, "gowaypoint only authenticates to istiod with the service account token"},
+	"XDS_AUTH_PROVIDER":                       {"", true, "gowaypoint only authenticates to istiod with the service account token"},
 	"CREDENTIAL_FETCHER_TYPE":                 {"JWT", true, "only the mounted service account token is used"},
 	"CREDENTIAL_IDENTITY_PROVIDER":            {"", false, "only the mounted service account token is used"},
-	"PKCS8_KEY":                               {"", false, "keys are PKCS #8 always; nothing outside the process sees them, OUTPUT_CERTS excepted"},
-	"PILOT_CERT_PROVIDER":                     {"istiod", false, "the root certificate is looked for in the mounted files, whoever provides it"},
-	"ISTIO_META_DNS_CAPTURE":                  {"false", false, "a waypoint runs no DNS proxy"},
-	"ISTIO_META_ENABLE_DNS_SERVER":            {"false", false, "a waypoint runs no DNS proxy"},
-	"DNS_PROXY_ADDR":                          {"", false, "a waypoint runs no DNS proxy"},
-	"DNS_FORWARD_PARALLEL":                    {"", false, "a waypoint runs no DNS proxy"},
-	"DNS_FORWARD_TIMEOUT":                     {"", false, "a waypoint runs no DNS proxy"},
+	"PKCS8_KEY":                               {"", false, "private keys always use PKCS #8, which is only visible through OUTPUT_CERTS"},
+	"PILOT_CERT_PROVIDER":                     {"istiod", false, "the root certificate is always read from the mounted files"},
+	"ISTIO_META_DNS_CAPTURE":                  {"false", false, "a waypoint does not run a DNS proxy"},
+	"ISTIO_META_ENABLE_DNS_SERVER":            {"false", false, "a waypoint does not run a DNS proxy"},
+	"DNS_PROXY_ADDR":                          {"", false, "a waypoint does not run a DNS proxy"},
+	"DNS_FORWARD_PARALLEL":                    {"", false, "a waypoint does not run a DNS proxy"},
+	"DNS_FORWARD_TIMEOUT":                     {"", false, "a waypoint does not run a DNS proxy"},
 	"ISTIO_META_ENABLE_SELF_DISCOVERY":        {"false", false, "not used by a waypoint"},
-	"PROXY_CONFIG_XDS_AGENT":                  {"false", true, "trust bundles pushed over PCDS are not taken; list extra roots in ProxyConfig caCertificatesPem"},
-	"GRPC_XDS_BOOTSTRAP":                      {"", false, "proxyless gRPC is not served"},
-	"DISABLE_ENVOY":                           {"false", true, "there is no Envoy to disable; the proxy runs"},
-	"ISTIO_BOOTSTRAP":                         {"", true, "there is no Envoy bootstrap template"},
-	"ISTIO_BOOTSTRAP_OVERRIDE":                {"", true, "there is no Envoy bootstrap to override"},
-	"CLOUD_PLATFORM":                          {"none", false, "cloud metadata servers are not asked; locality comes from the node's labels in istiod"},
-	"TOKEN_AUDIENCES":                         {"", false, "the token is sent as it is mounted"},
+	"PROXY_CONFIG_XDS_AGENT":                  {"false", true, "trust bundles sent over PCDS are ignored; list additional roots in caCertificatesPem in ProxyConfig"},
+	"GRPC_XDS_BOOTSTRAP":                      {"", false, "proxyless gRPC is not supported"},
+	"DISABLE_ENVOY":                           {"false", true, "ignored; the proxy always runs"},
+	"ISTIO_BOOTSTRAP":                         {"", true, "gowaypoint does not use an Envoy bootstrap configuration"},
+	"ISTIO_BOOTSTRAP_OVERRIDE":                {"", true, "gowaypoint does not use an Envoy bootstrap configuration"},
+	"CLOUD_PLATFORM":                          {"none", false, "cloud metadata servers are not queried; istiod derives the locality from the node's labels"},
+	"TOKEN_AUDIENCES":                         {"", false, "the mounted token is sent unchanged"},
 	"PILOT_AGENT_MERGE_ENVOY_STATS":           {"true", false, "port 15020 always serves all metrics"},
-	"ENVOY_SKIP_DEPRECATED_LOGS":              {"", false, "fields are reported by the census, not as deprecation warnings"},
-	"ENVOY_SECURE_METRICS_PORT":               {"0", true, "no mTLS metrics listener is opened; scrape 15090"},
-	"ENVOY_SECURE_MERGED_METRICS_PORT":        {"0", true, "no mTLS metrics listener is opened; scrape 15020"},
-	"ISTIO_META_OUTLIER_LOG_PATH":             {"", true, "ejected endpoints are on /clusters of the admin port, and in no file"},
-	"ISTIO_META_LOAD_STATS_CONFIG_JSON":       {"", true, "load is reported to no service"},
-	"ENVOY_STATUS_PORT_ENABLE_PROXY_PROTOCOL": {"false", true, "the health port takes no PROXY header"},
-	"PEER_METADATA_DISCOVERY":                 {"true", false, "always on for a waypoint"},
+	"ENVOY_SKIP_DEPRECATED_LOGS":              {"", false, "gowaypoint logs no deprecation warnings; unsupported fields are listed at /census"},
+	"ENVOY_SECURE_METRICS_PORT":               {"0", true, "the mTLS metrics port is not supported; scrape port 15090 instead"},
+	"ENVOY_SECURE_MERGED_METRICS_PORT":        {"0", true, "the mTLS metrics port is not supported; scrape port 15020 instead"},
+	"ISTIO_META_OUTLIER_LOG_PATH":             {"", true, "no outlier log is written; ejected endpoints are listed at /clusters on the admin port"},
+	"ISTIO_META_LOAD_STATS_CONFIG_JSON":       {"", true, "load reporting (LRS) is not supported"},
+	"ENVOY_STATUS_PORT_ENABLE_PROXY_PROTOCOL": {"false", true, "the health port does not support the PROXY protocol"},
+	"PEER_METADATA_DISCOVERY":                 {"true", false, "always enabled for a waypoint"},
 }
 
 func (e environ) reportNotHonoured() {

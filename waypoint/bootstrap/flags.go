@@ -49,14 +49,14 @@ func ParseFlags(args []string) (Flags, []Report, error) {
 		case known, name == "concurrency":
 			if !inline {
 				if len(args) == 0 {
-					return f, nil, fmt.Errorf("flag --%s needs a value", name)
+					return f, nil, fmt.Errorf("flag --%s requires a value", name)
 				}
 				value, args = args[0], args[1:]
 			}
 			if known {
 				*target = value
 			} else if n, err := strconv.Atoi(value); err != nil || n < 0 {
-				return f, nil, fmt.Errorf("flag --concurrency=%q: want a number of threads, 0 for the default", value)
+				return f, nil, fmt.Errorf("invalid flag --concurrency=%q: must be a number of threads, or 0 for the default", value)
 			} else {
 				f.Concurrency = n
 			}
@@ -64,23 +64,23 @@ func ParseFlags(args []string) (Flags, []Report, error) {
 			on, err := true, error(nil)
 			if inline {
 				if on, err = strconv.ParseBool(value); err != nil {
-					return f, nil, fmt.Errorf("flag --%s=%q: want true or false", name, value)
+					return f, nil, fmt.Errorf("invalid flag --%s=%q: must be true or false", name, value)
 				}
 			}
 			if name == "log_as_json" {
 				f.LogAsJSON = on
 			} else if !on {
-				rep.add(false, "flag --profiling", value, "profiles are always on the admin port, which listens on loopback only")
+				rep.add(false, "flag --profiling", value, "profiling is always enabled on the admin port, which only listens on loopback")
 			}
 		default:
 			if takesNext {
 				value, args = args[0], args[1:]
 			}
-			rep.add(false, "flag --"+name, value, "this flag has no effect here")
+			rep.add(false, "flag --"+name, value, "this flag has no effect in gowaypoint")
 		}
 	}
 	if f.Role != "waypoint" {
-		return f, nil, fmt.Errorf("role %q is not supported: this program is a waypoint; start it with `proxy waypoint`", f.Role)
+		return f, nil, fmt.Errorf("role %q is not supported: gowaypoint can only run as a waypoint; start it with `proxy waypoint`", f.Role)
 	}
 	return f, rep, nil
 }

@@ -42,7 +42,7 @@ const AllowNoGatewayName = "WAYPOINT_ALLOW_NO_GATEWAY_NAME"
 // find it in our node: the pod's labels and ISTIO_METAJSON_LABELS. A waypoint that is really meant to run
 // without (selector policies only) sets WAYPOINT_ALLOW_NO_GATEWAY_NAME=true.
 var ErrNoGatewayName = errors.New("the pod has no label " + gatewayNameLabel +
-	": istiod would skip every policy that targets this gateway; set the label to the Gateway's name, or " + AllowNoGatewayName + "=true to accept that")
+	", so istiod would skip every policy that targets this Gateway; set the label to the Gateway's name, or set " + AllowNoGatewayName + "=true to start anyway")
 
 // checkLabels enforces ErrNoGatewayName and reports the labels that change what istiod generates.
 func checkLabels(labels map[string]string, env environ) error {
@@ -55,9 +55,9 @@ func checkLabels(labels map[string]string, env environ) error {
 	switch v := labels[managedLabel]; v {
 	case managedWaypoint:
 	case managedEastWest:
-		env.rep.add(true, "label "+managedLabel, v, "east-west gateways are not supported; their inner CONNECT forwarding is refused")
+		env.rep.add(true, "label "+managedLabel, v, "east-west gateways are not supported; inner CONNECT requests are rejected")
 	default:
-		env.rep.add(false, "label "+managedLabel, v, "istiod takes this for a gateway it does not manage and sends no multi-network resources; want "+managedWaypoint)
+		env.rep.add(false, "label "+managedLabel, v, "istiod treats this gateway as unmanaged and sends it no multi-network resources; the expected value is "+managedWaypoint)
 	}
 	return nil
 }
@@ -68,7 +68,7 @@ func (b *Bootstrap) newNode(env environ, version string) (*corev3.Node, error) {
 	name, namespace := env.vars["POD_NAME"], env.vars["POD_NAMESPACE"]
 	for key, v := range map[string]string{"POD_NAME": name, "POD_NAMESPACE": namespace, "--domain": b.Flags.Domain} {
 		if v == "" || strings.Contains(v, "~") {
-			return nil, fmt.Errorf("%s is %q: it is part of the node ID by which istiod knows this pod", key, v)
+			return nil, fmt.Errorf("invalid %s %q: it is required for the node ID that identifies this pod to istiod", key, v)
 		}
 	}
 	meta := map[string]any{}
@@ -86,7 +86,7 @@ func (b *Bootstrap) newNode(env environ, version string) (*corev3.Node, error) {
 		text := env.vars["ISTIO_METAJSON_"+k]
 		var members map[string]any
 		if err := json.Unmarshal([]byte(text), &members); err != nil {
-			env.rep.add(true, "env ISTIO_METAJSON_"+k, text, "is not a JSON object and is left out")
+			env.rep.add(true, "env ISTIO_METAJSON_"+k, text, "is not a JSON object and is ignored")
 			continue
 		}
 		if k == "LABELS" {

@@ -77,6 +77,6 @@ func notNegative[T time.Duration | int | float64](env environ, name string, v, d
 	if v >= 0 {
 		return v
 	}
-	env.rep.add(true, "env "+name, env.vars[name], "is negative; the default is used")
+	env.rep.add(true, "env "+name, env.vars[name], "must not be negative; using the default")
 	return def
 }

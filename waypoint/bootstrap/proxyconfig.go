@@ -47,7 +47,7 @@ func mergeProxyConfig(dst *meshv1.ProxyConfig, source string, text []byte, rep *
 	}
 	var present map[string]json.RawMessage
 	if err := json.Unmarshal(js, &present); err != nil {
-		return fmt.Errorf("%s: want a ProxyConfig object: %w", source, err)
+		return fmt.Errorf("%s: must be a ProxyConfig object: %w", source, err)
 	}
 	overlay := &meshv1.ProxyConfig{}
 	if err := (protojson.UnmarshalOptions{DiscardUnknown: true}).Unmarshal(js, overlay); err != nil {
@@ -108,7 +108,7 @@ func reportUnknown(js []byte, d protoreflect.MessageDescriptor, source, path str
 		fd := fieldByJSON(d, name)
 		switch {
 		case fd == nil:
-			rep.add(true, path+"."+name, string(members[name]), "this field is not known here ("+source+")")
+			rep.add(true, path+"."+name, string(members[name]), "unknown field ("+source+")")
 		case fd.IsMap() || fd.Message() == nil || fd.Message().ParentFile().Package() == "google.protobuf":
 		case fd.IsList():
 			var items []json.RawMessage
@@ -144,30 +144,30 @@ var proxyConfigFate = map[string]struct {
 	"proxy_headers":                       {}, // istiod puts it into the HCM
 	"image":                               {}, // used by istiod when it makes the pod
 	"mesh_id":                             {}, // reaches istiod in PROXY_CONFIG
-	"config_path":                         {why: "no Envoy configuration is written"},
-	"binary_path":                         {why: "no Envoy is started"},
-	"stat_name_length":                    {why: "names are not cut"},
-	"discovery_refresh_delay":             {why: "configuration is pushed"},
-	"availability_zone":                   {why: "locality comes from the node's labels in istiod"},
-	"interception_mode":                   {why: "not meaningful for a waypoint"},
-	"hold_application_until_proxy_starts": {why: "not meaningful for a waypoint"},
-	"readiness_probe":                     {why: "not meaningful for a waypoint"},
-	"sds":                                 {why: "not used by Istio any more"},
-	"gateway_topology":                    {why: "reaches istiod in PROXY_CONFIG; a waypoint trusts no hops by itself"},
-	"tracing":                             {why: "sampling and custom tags take effect through istiod; a collector named here is not used, declare it as an extensionProvider and enable it with Telemetry", loud: true},
-	"drain_duration":                      {why: "what is under way when the configuration changes has 45 seconds to finish", loud: true},
-	"zipkin_address":                      {why: "declare the collector as an extensionProvider and enable it with Telemetry", loud: true},
-	"statsd_udp_address":                  {why: "metrics are served for Prometheus only", loud: true},
-	"envoy_metrics_service_address":       {why: "metrics are served for Prometheus only", loud: true},
-	"envoy_metrics_service":               {why: "metrics are served for Prometheus only", loud: true},
-	"envoy_access_log_service":            {why: "declare the log service as an extensionProvider and enable it with Telemetry", loud: true},
-	"custom_config_file":                  {why: "there is no Envoy bootstrap", loud: true},
-	"proxy_bootstrap_template_path":       {why: "there is no Envoy bootstrap", loud: true},
-	"runtime_values":                      {why: "there is no Envoy runtime", loud: true},
-	"private_key_provider":                {why: "keys are generated in this process, without hardware or CPU acceleration", loud: true},
-	"file_flush_interval":                 {why: "access log lines are written as they come"},
-	"file_flush_min_size_kb":              {why: "access log lines are written as they come"},
-	"stats_compression":                   {why: "the scraper's Accept-Encoding decides"},
+	"config_path":                         {why: "gowaypoint does not run Envoy"},
+	"binary_path":                         {why: "gowaypoint does not run Envoy"},
+	"stat_name_length":                    {why: "stat names are never truncated"},
+	"discovery_refresh_delay":             {why: "istiod pushes configuration, so gowaypoint does not poll"},
+	"availability_zone":                   {why: "istiod derives the locality from the node's labels"},
+	"interception_mode":                   {why: "does not apply to a waypoint"},
+	"hold_application_until_proxy_starts": {why: "does not apply to a waypoint"},
+	"readiness_probe":                     {why: "does not apply to a waypoint"},
+	"sds":                                 {why: "no longer used by Istio"},
+	"gateway_topology":                    {why: "passed to istiod in PROXY_CONFIG; the waypoint does not apply it directly"},
+	"tracing":                             {why: "istiod applies the sampling rate and custom tags, but a collector set here is ignored; declare it as an extensionProvider and enable it with a Telemetry resource", loud: true},
+	"drain_duration":                      {why: "in-flight requests always have 45 seconds to complete after a configuration change", loud: true},
+	"zipkin_address":                      {why: "not supported; declare the collector as an extensionProvider and enable it with a Telemetry resource", loud: true},
+	"statsd_udp_address":                  {why: "not supported; metrics are only exposed for Prometheus", loud: true},
+	"envoy_metrics_service_address":       {why: "not supported; metrics are only exposed for Prometheus", loud: true},
+	"envoy_metrics_service":               {why: "not supported; metrics are only exposed for Prometheus", loud: true},
+	"envoy_access_log_service":            {why: "not supported; declare the log service as an extensionProvider and enable it with a Telemetry resource", loud: true},
+	"custom_config_file":                  {why: "gowaypoint does not use an Envoy bootstrap configuration", loud: true},
+	"proxy_bootstrap_template_path":       {why: "gowaypoint does not use an Envoy bootstrap configuration", loud: true},
+	"runtime_values":                      {why: "Envoy runtime values are not supported", loud: true},
+	"private_key_provider":                {why: "private key providers are not supported; keys are generated in the process without acceleration", loud: true},
+	"file_flush_interval":                 {why: "access log lines are written immediately"},
+	"file_flush_min_size_kb":              {why: "access log lines are written immediately"},
+	"stats_compression":                   {why: "compression depends on the scraper's Accept-Encoding header"},
 	"connection_settings":                 {}, // istiod puts it into listeners; see maxConnections for the rest
 }
 
@@ -194,7 +194,7 @@ func maxConnections(pc *meshv1.ProxyConfig, env environ) int {
 		if err == nil && n > 0 {
 			return n
 		}
-		env.rep.add(true, source.field, source.value, "is no number of connections; it is passed over")
+		env.rep.add(true, source.field, source.value, "is not a valid number of connections and is ignored")
 	}
 	return 0
 }
@@ -212,7 +212,7 @@ func reportProxyConfig(pc *meshv1.ProxyConfig, rep *reports) {
 			return true
 		}
 		if !known {
-			fate.why, fate.loud = "this field is not known here", true
+			fate.why, fate.loud = "unknown field", true
 		}
 		rep.add(fate.loud, "ProxyConfig."+fd.JSONName(), valueText(fd, v), fate.why)
 		return true

@@ -28,12 +28,12 @@ func (b *Bootstrap) buildIdentity(env environ) error {
 	}
 	policy := env.text("JWT_POLICY", "third-party-jwt")
 	if policy == "first-party-jwt" {
-		env.rep.add(false, "env JWT_POLICY", policy, "is deprecated and means third-party-jwt, as in Istio since 1.24")
+		env.rep.add(false, "env JWT_POLICY", policy, "is deprecated and is treated as third-party-jwt, as in Istio 1.24 and later")
 	}
 	// With another policy, none for one, Istio's agent sends the token when there is one, and goes without when there is not.
 	optional := policy != "third-party-jwt" && policy != "first-party-jwt"
 	if ca := env.text("CA_PROVIDER", "Citadel"); ca != "Citadel" {
-		return fmt.Errorf("CA_PROVIDER is %q: only istiod's own protocol (Citadel) is supported; unset it or mount certificates with FILE_MOUNTED_CERTS", ca)
+		return fmt.Errorf("CA_PROVIDER %q is not supported: only Citadel (istiod's CA protocol) is; unset it or mount certificates with FILE_MOUNTED_CERTS", ca)
 	}
 	clusterID := env.vars["ISTIO_META_CLUSTER_ID"]
 	b.Discovery = Discovery{
@@ -46,12 +46,12 @@ func (b *Bootstrap) buildIdentity(env environ) error {
 		KeepaliveTimeout:  env.duration("GRPC_KEEPALIVE_TIMEOUT", 10*time.Second),
 	}
 	if b.Discovery.Plaintext {
-		env.rep.add(true, "ProxyConfig.controlPlaneAuthPolicy", "NONE", "istiod is spoken to in plaintext and not authenticated; it decides every policy")
+		env.rep.add(true, "ProxyConfig.controlPlaneAuthPolicy", "NONE", "the connection to istiod, which supplies all policies, is neither encrypted nor authenticated")
 	}
 	switch b.CompliancePolicy = env.vars["COMPLIANCE_POLICY"]; b.CompliancePolicy {
 	case "", "fips-140-2", "fips-140-3", "pqc":
 	default:
-		return fmt.Errorf("COMPLIANCE_POLICY is %q: want fips-140-2, fips-140-3 or pqc", b.CompliancePolicy)
+		return fmt.Errorf("invalid COMPLIANCE_POLICY %q: must be fips-140-2, fips-140-3 or pqc", b.CompliancePolicy)
 	}
 	// ISTIOD_SAN is istiod's name. A CA of its own, such as cert-manager's istio-csr, has its own.
 	caAddress, caName := env.vars["CA_ADDR"], ""
@@ -72,10 +72,10 @@ func (b *Bootstrap) buildIdentity(env environ) error {
 		case "P384":
 			key.P384 = true
 		default:
-			env.rep.add(true, "env ECC_CURVE", curve, "is not known (P256, P384); P256 is used")
+			env.rep.add(true, "env ECC_CURVE", curve, "must be P256 or P384; using P256")
 		}
 	default:
-		env.rep.add(true, "env ECC_SIGNATURE_ALGORITHM", alg, "is not known (ECDSA); an RSA key is used")
+		env.rep.add(true, "env ECC_SIGNATURE_ALGORITHM", alg, "must be ECDSA if set; using an RSA key")
 	}
 	b.Identity = identity.SourceConfig{
 		Root: b.Root, FileMounted: env.boolean("FILE_MOUNTED_CERTS", false),
@@ -149,7 +149,7 @@ func (b *Bootstrap) newStats(rep *reports) Stats {
 		text := b.Annotations[prefix+annotation]
 		d, err := time.ParseDuration(text)
 		if text != "" && (err != nil || d <= 0) {
-			bad(annotation, "is not a positive duration; the default is used")
+			bad(annotation, "must be a positive duration; using the default")
 		}
 		return max(d, 0)
 	}
@@ -164,13 +164,13 @@ func (b *Bootstrap) newStats(rep *reports) Stats {
 		LocalhostOnly:    b.ProxyConfig.GetProxyMetadata()["METRICS_LOCALHOST_ACCESS_ONLY"] == "true",
 	}
 	if flush := interval("statsFlushInterval"); flush != 0 {
-		rep.add(false, "annotation "+prefix+"statsFlushInterval", flush.String(), "a scrape sees the values of its moment")
+		rep.add(false, "annotation "+prefix+"statsFlushInterval", flush.String(), "ignored; every scrape returns current values")
 	}
 	if v := b.Annotations[prefix+"statsHistogramBuckets"]; v != "" && json.Unmarshal([]byte(v), &s.Buckets) != nil {
-		bad("statsHistogramBuckets", "is not a JSON object of prefix to bounds; the default buckets are used")
+		bad("statsHistogramBuckets", "must be a JSON object that maps metric prefixes to bucket bounds; using the default buckets")
 	}
 	if b.Annotations[prefix+"statsHistogramBins"] != "" {
-		bad("statsHistogramBins", "histograms have fixed bounds; use statsHistogramBuckets")
+		bad("statsHistogramBins", "not supported; set the buckets with statsHistogramBuckets")
 	}
 	return s
 }

@@ -30,13 +30,13 @@ func TestHopsThatFail(t *testing.T) {
 		timeout bool
 		left    []string
 	}{
-		{want: "config: the endpoint has no address to connect to"},
+		{want: "config: endpoint has no address"},
 		{hops: []program.Hop{nobody}, want: "dial nobody: connection refused"},
 		{hops: []program.Hop{nobody, secure("a")}, want: "dial nobody: connection refused"},
 		{hops: []program.Hop{nobody, {Proxy: program.ProxyV1}}, want: "dial nobody: connection refused"},
 		{hops: []program.Hop{nobody, pod(1).Hops[1]}, want: "dial nobody: connection refused"},
-		{hops: pod(1).Hops, refuses: true, want: "CONNECT 10.0.0.1:80: CONNECT answered with status 503"},
-		{hops: pod(1).Hops, delay: time.Second, want: "CONNECT 10.0.0.1:80: no answer to CONNECT: context deadline exceeded", timeout: true},
+		{hops: pod(1).Hops, refuses: true, want: "CONNECT 10.0.0.1:80: CONNECT failed with status 503"},
+		{hops: pod(1).Hops, delay: time.Second, want: "CONNECT 10.0.0.1:80: no response to CONNECT: context deadline exceeded", timeout: true},
 		{hops: pod(1, secure("none")).Hops, want: "TLS: no certificate", left: []string{"reset at 0s"}},
 	} {
 		inBothVersions(t, program.Cluster{ConnectTimeout: 200 * time.Millisecond, Endpoints: []*program.Endpoint{{Key: "e", Hops: c.hops}}}, func(f *farm, h *Host) {

@@ -75,10 +75,10 @@ func (r *resolution) follow(ctx context.Context, c *Cluster, i int, looked func(
 		case len(addrs) > 0:
 			r.publish(c, i, resolved(n, addrs))
 		case !r.cfg.KeepsLast && (err == nil || gone(err)):
-			c.m.opts.Logger.Warn("name has no addresses any more", "cluster", c.Name, "name", n.Host)
+			c.m.opts.Logger.Warn("DNS name no longer resolves to any address", "cluster", c.Name, "name", n.Host)
 			r.publish(c, i, nil)
 		default:
-			c.m.opts.Logger.Warn("name not resolved; the last answer stays in force", "cluster", c.Name, "name", n.Host, "error", err)
+			c.m.opts.Logger.Warn("DNS lookup failed; keeping the previous addresses", "cluster", c.Name, "name", n.Host, "error", err)
 		}
 		looked()
 		select {

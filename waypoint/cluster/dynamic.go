@@ -61,12 +61,12 @@ func (n *names) pick(authority string, port uint16) (*Host, error) {
 	if text != "" {
 		p, err := strconv.ParseUint(text, 10, 16)
 		if err != nil || p == 0 {
-			return nil, &NameError{Name: authority, Err: fmt.Errorf("%q is not a port", text)}
+			return nil, &NameError{Name: authority, Err: fmt.Errorf("invalid port %q", text)}
 		}
 		port = uint16(p)
 	}
 	if !under(n.cfg.Under, host) {
-		return nil, &NameError{Name: host, Err: fmt.Errorf("is not one of %s", n.cfg.Under)}
+		return nil, &NameError{Name: host, Err: fmt.Errorf("does not match %s", n.cfg.Under)}
 	}
 	now := time.Now()
 	n.mu.Lock()
@@ -87,7 +87,7 @@ func (n *names) pick(authority string, port uint16) (*Host, error) {
 		return e.outcome()
 	}
 	if n.waiting >= n.cfg.MaxWaiting {
-		return nil, &NameError{Name: host, Overflow: true, Err: fmt.Errorf("%d requests wait for names already", n.waiting)}
+		return nil, &NameError{Name: host, Overflow: true, Err: fmt.Errorf("too many pending DNS lookups (%d requests are waiting)", n.waiting)}
 	}
 	looked := e.looking
 	n.waiting++
@@ -112,7 +112,7 @@ func (n *names) entry(host string, port uint16) (*name, error) {
 		return e, nil
 	}
 	if len(n.all) >= n.cfg.MaxNames && !n.forgetOldest() {
-		return nil, &NameError{Name: host, Overflow: true, Err: fmt.Errorf("%d names are in use already", len(n.all))}
+		return nil, &NameError{Name: host, Overflow: true, Err: fmt.Errorf("DNS cache is full (%d names)", len(n.all))}
 	}
 	e := &name{Host: &Host{cluster: n.cluster, Key: key, born: time.Now()}, host: key[:len(host)], port: port}
 	n.all[key] = e
@@ -151,7 +151,7 @@ func (n *names) look(e *name) {
 		addrs, ttl, err = lookup(context.Background(), n.cluster.m.opts.Resolver, n.cfg.Family, e.host+".", n.cfg.Timeout)
 	}
 	if err == nil && len(addrs) == 0 {
-		err = errors.New("it has no address")
+		err = errors.New("DNS returned no addresses")
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()

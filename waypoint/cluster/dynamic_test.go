@@ -96,13 +96,13 @@ func TestNamesThatClientsChoose(t *testing.T) {
 		"a.example.com":       "198.51.100.1:80 and [198.51.100.2:80]",
 		"A.Example.com.":      "198.51.100.1:80 and [198.51.100.2:80]",
 		"a.example.com:8080":  "198.51.100.1:8080 and [198.51.100.2:8080]",
-		"a.example.com:0":     `name "a.example.com:0": "0" is not a port`,
-		"a.example.com:65536": `name "a.example.com:65536": "65536" is not a port`,
+		"a.example.com:0":     `name "a.example.com:0": invalid port "0"`,
+		"a.example.com:65536": `name "a.example.com:65536": invalid port "65536"`,
 		"b.example.com":       `name "b.example.com": lookup b.example.com: no such host`,
-		"example.org":         `name "example.org": is not one of *.example.com`,
-		".example.com":        `name ".example.com": is not one of *.example.com`,
-		"198.51.100.1":        `name "198.51.100.1": is not one of *.example.com`,
-		"":                    `name "": is not one of *.example.com`,
+		"example.org":         `name "example.org": does not match *.example.com`,
+		".example.com":        `name ".example.com": does not match *.example.com`,
+		"198.51.100.1":        `name "198.51.100.1": does not match *.example.com`,
+		"":                    `name "": does not match *.example.com`,
 	} {
 		got := ""
 		h, err := c.Pick(&PickContext{Name: authority})

@@ -119,7 +119,7 @@ func TestWildcards(t *testing.T) {
 // A name whose answer has no address leads nowhere.
 func TestNameWithoutAddresses(t *testing.T) {
 	c := wild(t, newZone(map[string][]string{"a.example.com": {}}), Options{}, nil)
-	if got := leads(c, "a.example.com"); got != `name "a.example.com": it has no address` {
+	if got := leads(c, "a.example.com"); got != `name "a.example.com": DNS returned no addresses` {
 		t.Error(got)
 	}
 }

@@ -41,7 +41,7 @@ func readLoad(f *header.Fields) (*orcav3.OrcaLoadReport, error) {
 	case "BIN":
 		return r, binaryLoad(r, text)
 	}
-	return r, fmt.Errorf("%s: neither TEXT, JSON nor BIN", loadOther)
+	return r, fmt.Errorf("%s: format must be TEXT, JSON or BIN", loadOther)
 }
 
 func binaryLoad(r *orcav3.OrcaLoadReport, text string) error {
@@ -66,11 +66,11 @@ func textLoad(r *orcav3.OrcaLoadReport, text string) error {
 		name := strings.TrimSpace(entry[:i])
 		value, err := strconv.ParseFloat(strings.TrimSpace(entry[i+1:]), 64)
 		if err != nil || math.IsNaN(value) || math.IsInf(value, 0) || seen[name] {
-			return fmt.Errorf("%q is no number, or comes twice", entry)
+			return fmt.Errorf("%q is not a number or is a duplicate", entry)
 		}
 		seen[name] = true
 		if !setLoad(r, name, value) {
-			return fmt.Errorf("%q is not known", name)
+			return fmt.Errorf("unknown load metric %q", name)
 		}
 	}
 	return nil

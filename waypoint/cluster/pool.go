@@ -313,7 +313,7 @@ func (p *pinged) stuck() bool { return p.rounds >= second }
 // tooLong is how long a connection may be without an answer to a PING before it is closed: what istiod sets for the clients' HBONE connections.
 const tooLong = 20 * second
 
-var errNoPong = errors.New("the peer does not answer PING")
+var errNoPong = errors.New("peer did not respond to PING")
 
 // ask sends a PING on the connections of a group, and tells whether all of them are known to be stuck.
 func (p *Pool) ask(key string) (silent bool) {

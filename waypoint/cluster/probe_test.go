@@ -136,12 +136,12 @@ func TestProbes(t *testing.T) {
 			_, _ = w.first.Connect(context.Background(), nil)
 			time.Sleep(25 * time.Second)
 			dialed, log := w.told()
-			if dialed != "0s 250ms 1.25s 3.25s 7.25s 15.25s 23.25s" || !strings.Contains(log, `requests go to others until it does" endpoint=10.0.0.1:80 cluster=c because_it="takes no connections"`) {
+			if dialed != "0s 250ms 1.25s 3.25s 7.25s 15.25s 23.25s" || !strings.Contains(log, `sending requests to other endpoints until it recovers" endpoint=10.0.0.1:80 cluster=c because_it="does not accept connections"`) {
 				t.Errorf("dialled at %s; the log has %s", dialed, log)
 			}
 			w.set(0, back)
 			took := w.until(Answering)
-			if _, log = w.told(); took != 6500*time.Millisecond || w.first.Avoided() || !strings.Contains(log, "answers again") {
+			if _, log = w.told(); took != 6500*time.Millisecond || w.first.Avoided() || !strings.Contains(log, "is responding again") {
 				t.Errorf("back after %v; the log has %s", took, log)
 			}
 			if time.Sleep(time.Second); w.Stats.ConnectionsActive.Load() != 0 || w.watched.Load() {
@@ -301,7 +301,7 @@ func TestMuteEndpointIsTried(t *testing.T) {
 				}
 			}
 			dialed, log := w.told()
-			if got := strings.Join(tried, " "); got != want || dialed != "" || !strings.Contains(log, "answers no requests") {
+			if got := strings.Join(tried, " "); got != want || dialed != "" || !strings.Contains(log, "does not respond to requests") {
 				t.Errorf("tried at %s, want %s; dialled at %q; the log has %s", got, want, dialed, log)
 			}
 			w.first.Heard()

@@ -32,7 +32,7 @@ func (r *Reach) refuses(a netip.Addr) error {
 	case a.IsLoopback():
 		what = "a loopback address"
 	case a.IsUnspecified():
-		what = "this host" // so do Linux and others take it
+		what = "an address of this host" // so do Linux and others take it
 	case a.IsLinkLocalUnicast():
 		what = "a link-local address"
 	case a.IsMulticast():
@@ -42,7 +42,7 @@ func (r *Reach) refuses(a netip.Addr) error {
 	default:
 		return nil
 	}
-	return fmt.Errorf("%s is %s, which no client may choose; GOWAYPOINT_DYNAMIC_DNS_ALLOW can allow it", a, what)
+	return fmt.Errorf("%s is %s, which clients are not allowed to reach; to allow it, add it to GOWAYPOINT_DYNAMIC_DNS_ALLOW", a, what)
 }
 
 // isInterface tells whether a network interface of this pod has the address. They are asked each time: an interface may come later.

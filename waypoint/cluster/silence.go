@@ -29,16 +29,16 @@ const (
 func (s Silence) String() string {
 	switch s {
 	case Unreachable:
-		return "takes no connections"
+		return "does not accept connections"
 	case Mute:
-		return "answers no requests"
+		return "does not respond to requests"
 	}
-	return "answers"
+	return "responds"
 }
 
 // ErrSilent says that the endpoint was found silent while a connection to it was being made, and that there are others. Nothing has been sent: pick
 // again. It is no failure of the endpoint's to report, and no retry.
-var ErrSilent = errors.New("the endpoint does not answer, and others do")
+var ErrSilent = errors.New("endpoint is unresponsive and other endpoints are available")
 
 // MaxMoves is how many times a request should pick again after [ErrSilent]. With half of the endpoints silent, one in a thousand meets so many.
 const MaxMoves = 10
@@ -145,7 +145,7 @@ type connect struct {
 }
 
 // errStuck: it was to be a tunnel on a connection on which nothing comes any more; another one may do.
-var errStuck = errors.New("the tunnel's connection is stuck")
+var errStuck = errors.New("tunnel connection is stalled")
 
 func (l *connecting) begin(cancel func(), anew bool) *connect {
 	c := &connect{cancel: cancel, anew: anew}
@@ -218,10 +218,10 @@ func (r *remarks) silence(h *Host, s Silence) {
 	}
 	switch {
 	case s == Answering:
-		r.m.opts.Logger.Info("an endpoint answers again", args...)
+		r.m.opts.Logger.Info("endpoint is responding again", args...)
 	case h.Avoided():
-		r.m.opts.Logger.Warn("an endpoint does not answer; requests go to others until it does", append(args, "because_it", s.String())...)
+		r.m.opts.Logger.Warn("endpoint is unresponsive; sending requests to other endpoints until it recovers", append(args, "because_it", s.String())...)
 	default:
-		r.m.opts.Logger.Warn("an endpoint does not answer, and gets requests even so: nobody else is there, or the configuration wants it", append(args, "because_it", s.String())...)
+		r.m.opts.Logger.Warn("endpoint is unresponsive but still receives requests: no other endpoint is available, or the configuration requires it", append(args, "because_it", s.String())...)
 	}
 }

@@ -189,7 +189,7 @@ func TestSilentEndpointsAreAvoided(t *testing.T) {
 				}
 				for _, h := range hosts {
 					if served[h] < 150 {
-						t.Errorf("%s answers again, and serves %d of 1000 requests", h.Key, served[h])
+						t.Errorf("%s is responding again, and serves %d of 1000 requests", h.Key, served[h])
 					}
 				}
 			})

@@ -86,7 +86,7 @@ const (
 	goodEndpoint
 )
 
-var errNotCompiled = errors.New("resources of this type have no meaning here")
+var errNotCompiled = errors.New("unsupported resource type")
 
 // ofChains returns what a Checker has against chains of a listener that it has accepted.
 func ofChains(r Resource) (problems []*Invalid) {

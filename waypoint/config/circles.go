@@ -14,7 +14,7 @@ type circles struct {
 	refused map[string]*program.Cluster // what the Program has instead of those in a circle
 }
 
-var errCircle = errors.New("the internal listener that it leads to leads back to itself")
+var errCircle = errors.New("internal listeners form a routing loop")
 
 // breakCircles refuses the clusters that are in a circle.
 func (g *graph) breakCircles(p *program.Program) {

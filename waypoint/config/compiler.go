@@ -37,7 +37,7 @@ func (o *Options) accessLogs(logs []*accesslogv3.AccessLog) ([]filter.AccessLog,
 		return nil, nil, nil
 	}
 	if o.AccessLog == nil {
-		return nil, []string{"access_log: this program was built without access logs"}, nil
+		return nil, []string{"access_log: this binary was built without access log support"}, nil
 	}
 	return o.AccessLog(logs)
 }

@@ -124,7 +124,7 @@ func decodeAs[T proto.Message](d *decoder, a *anypb.Any, want T) (T, error) {
 	}
 	m, ok := e.Message.(T)
 	if !ok {
-		return want, fmt.Errorf("is a %s, not a %s", e.Type, want.ProtoReflect().Descriptor().FullName())
+		return want, fmt.Errorf("unexpected type %s, expected %s", e.Type, want.ProtoReflect().Descriptor().FullName())
 	}
 	return m, nil
 }

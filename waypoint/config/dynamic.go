@@ -55,7 +55,7 @@ func (b *clusterBase) dynamicHops() {
 // is left to the filter is the port, and that the hello is read.
 func (c *chainCompiler) sniDynamic(m *snidynamicv3.FilterConfig) error {
 	if m.GetPortValue() > 65535 {
-		return fmt.Errorf("port_value %d is not a port", m.GetPortValue())
+		return fmt.Errorf("invalid port_value %d", m.GetPortValue())
 	}
 	c.out.out.ReadsServerName = true
 	c.namePort = cmp.Or(uint16(m.GetPortValue()), 443) //nolint:gosec // see above; 443 is Envoy's default for TLS

@@ -149,7 +149,7 @@ func (l *endpointList) reach(ep *program.Endpoint, lb *endpointv3.LbEndpoint) er
 	case *corev3.Address_EnvoyInternalAddress:
 		return l.internalEndpoint(ep, a.EnvoyInternalAddress.GetServerListenerName(), t)
 	}
-	return fmt.Errorf("endpoint address %v: only socket_address and envoy_internal_address can be reached", lb.GetEndpoint().GetAddress())
+	return fmt.Errorf("endpoint address %v: only socket_address and envoy_internal_address are supported", lb.GetEndpoint().GetAddress())
 }
 
 func (l *endpointList) socketEndpoint(ep *program.Endpoint, a *corev3.SocketAddress, t *transport) error {
@@ -174,9 +174,9 @@ func (l *endpointList) internalEndpoint(ep *program.Endpoint, listener string, t
 	case to.path != nil:
 		return l.pathEndpoint(ep, to.path, t)
 	case to.dispatch == nil:
-		return fmt.Errorf("there is no internal listener %q", listener)
+		return fmt.Errorf("internal listener %q does not exist", listener)
 	case !l.only:
-		return fmt.Errorf("internal listener %q dispatches and cannot be one endpoint of several", listener)
+		return fmt.Errorf("internal listener %q selects a filter chain per connection, so it must be the cluster's only endpoint", listener)
 	default:
 		l.out.Internal = to.dispatch
 		return nil
@@ -231,12 +231,12 @@ func checkSocketAddress(a *corev3.SocketAddress, names bool) error {
 	case a.GetNamedPort() != "":
 		return errors.New("socket_address.named_port is not supported; set port_value")
 	case a.GetPortValue() > 65535:
-		return fmt.Errorf("socket_address.port_value: %d is not a port", a.GetPortValue())
+		return fmt.Errorf("socket_address.port_value: %d is not a valid port", a.GetPortValue())
 	case a.GetResolverName() != "":
-		return fmt.Errorf("socket_address.resolver_name: there is no resolver %q", a.GetResolverName())
+		return fmt.Errorf("socket_address.resolver_name: unknown resolver %q", a.GetResolverName())
 	}
 	if _, err := netip.ParseAddr(a.GetAddress()); err != nil && !names {
-		return fmt.Errorf("socket_address.address: %q is not an IP address; names need a cluster of type STRICT_DNS or LOGICAL_DNS", a.GetAddress())
+		return fmt.Errorf("socket_address.address: %q is not an IP address; host names require a cluster of type STRICT_DNS or LOGICAL_DNS", a.GetAddress())
 	} else if a.GetAddress() == "" {
 		return errors.New("socket_address.address is empty")
 	}

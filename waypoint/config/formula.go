@@ -34,7 +34,7 @@ func parseFormula(s string) (formula, error) {
 		}
 		end := strings.IndexByte(s[i+1:], '%')
 		if end < 0 {
-			return nil, fmt.Errorf("operator without an end in %q", s)
+			return nil, fmt.Errorf("unterminated format operator in %q", s)
 		}
 		op := s[i+1 : i+1+end]
 		s = s[i+end+2:]
@@ -49,7 +49,7 @@ func parseFormula(s string) (formula, error) {
 		case name == "DYNAMIC_METADATA" && strings.HasSuffix(op, ")"):
 		case name == "FILTER_STATE" && strings.HasSuffix(op, ")") && (len(p.args) == 1 || len(p.args) == 2 && p.args[1] == "PLAIN"):
 		default:
-			return nil, fmt.Errorf("operator %%%s%% cannot be computed for an endpoint", op)
+			return nil, fmt.Errorf("format operator %%%s%% is not supported for endpoints", op)
 		}
 		out = append(out, p)
 	}

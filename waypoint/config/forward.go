@@ -111,7 +111,7 @@ func (p *path) addState(m *setstatev3.Config) error {
 // setTunnel compiles the terminal filter of a path.
 func (p *path) setTunnel(tcp *tcpv3.TcpProxy) error {
 	if tcp.GetCluster() == "" {
-		return errors.New("tcp_proxy: only a single cluster can be forwarded to from an internal listener")
+		return errors.New("tcp_proxy: an internal listener can only forward to a single cluster")
 	}
 	p.to.name = tcp.GetCluster()
 	t := tcp.GetTunnelingConfig()
@@ -148,7 +148,7 @@ func (g *graph) followListeners() {
 func (g *graph) follow(name string, visiting []string) *path {
 	if slices.Contains(visiting, name) {
 		circle := append(slices.Clone(visiting), name)
-		return &path{listener: name, err: fmt.Errorf("internal listeners lead in a circle: %s", strings.Join(circle, " → "))}
+		return &path{listener: name, err: fmt.Errorf("internal listeners form a routing loop: %s", strings.Join(circle, " → "))}
 	}
 	ls := g.listeners[name]
 	if ls == nil || ls.template == nil {
@@ -181,7 +181,7 @@ func (g *graph) lead(p *path, visiting []string) error {
 	if b.edsName != "" {
 		e, ok := g.res.Endpoints[b.edsName]
 		if to.assignment = e.Raw; !ok {
-			return fmt.Errorf("cluster %q waits for its endpoints", to.name)
+			return fmt.Errorf("cluster %q is waiting for its endpoints", to.name)
 		}
 		var err error
 		if cla, err = decode(e, &endpointv3.ClusterLoadAssignment{}); err != nil {
@@ -210,7 +210,7 @@ func (g *graph) lead(p *path, visiting []string) error {
 		}
 		to.dial = socketKey(a.SocketAddress)
 	default:
-		return fmt.Errorf("cluster %q: its endpoint has no address that can be reached", to.name)
+		return fmt.Errorf("cluster %q: endpoint has no reachable address", to.name)
 	}
 	return nil
 }
@@ -222,7 +222,7 @@ func onlyEndpoint(cla *endpointv3.ClusterLoadAssignment) (*endpointv3.LbEndpoint
 		all = append(all, loc.GetLbEndpoints()...)
 	}
 	if len(all) != 1 {
-		return nil, fmt.Errorf("%d endpoints; a cluster behind an internal listener that forwards to a tunnel must have one", len(all))
+		return nil, fmt.Errorf("found %d endpoints, but a cluster behind an internal listener that forwards to a tunnel must have exactly one", len(all))
 	}
 	return all[0], nil
 }

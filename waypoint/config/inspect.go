@@ -37,7 +37,7 @@ func (d *decoder) listenerFilter(out *program.Dispatch, f *listenerv3.ListenerFi
 	switch e.Type {
 	case typeOriginalDst:
 		if len(off) > 0 {
-			return fmt.Errorf("filter_disabled: the original destination is restored for all ports or none")
+			return fmt.Errorf("filter_disabled: the original destination filter cannot be disabled for individual ports")
 		}
 		out.OriginalDst = true
 	case typeHTTPInspector:
@@ -106,5 +106,5 @@ func holds(p *listenerv3.ListenerFilterChainMatchPredicate, port int32, edges *[
 		n, err := count(r.AndMatch.GetRules())
 		return n == len(r.AndMatch.GetRules()), err
 	}
-	return false, errors.New("unknown kind of rule")
+	return false, errors.New("unknown rule type")
 }

@@ -68,7 +68,7 @@ func (d *decoder) loadBalancing(c *clusterv3.Cluster) (lb program.LB, notes []st
 }
 
 func instead(field string, policy any) string {
-	return fmt.Sprintf("%s: %v is not known here: the endpoint with the fewest requests is chosen, as by LEAST_REQUEST", field, policy)
+	return fmt.Sprintf("%s: %v is not supported; using LEAST_REQUEST", field, policy)
 }
 
 // lbExtensions takes the first policy of a list that is known, as Envoy does. Those before it are noted, since Envoy may know them.
@@ -94,7 +94,7 @@ func (d *decoder) lbExtensions(lb *program.LB, p *clusterv3.LoadBalancingPolicy,
 	if !found {
 		notes = append(notes, instead("load_balancing_policy", cmp.Or(unknown, "an empty list")))
 	} else if unknown != "" {
-		notes = append(notes, fmt.Sprintf("load_balancing_policy: %s is not known here: the next one of the list is in force", unknown))
+		notes = append(notes, fmt.Sprintf("load_balancing_policy: %s is not supported; using the next policy in the list", unknown))
 	}
 	return notes
 }

@@ -189,15 +189,15 @@ func (c *listenerCompiler) socket(l *listenerv3.Listener) {
 		errs = append(errs, errors.New("filter_chain_matcher: not supported on a listener with a socket"))
 	}
 	if l.GetUseOriginalDst().GetValue() {
-		errs = append(errs, errors.New("use_original_dst: connections are not redirected here"))
+		errs = append(errs, errors.New("use_original_dst: not supported"))
 	}
 	switch chains := c.out.chains; {
 	case len(chains) == 0:
-		errs = append(errs, errors.New("filter_chains: there is none"))
+		errs = append(errs, errors.New("filter_chains: must not be empty"))
 	case len(chains) == 1 && (chains[0].isDefault || !chains[0].matched):
 		out.Chain, out.TLS = chains[0].out, chains[0].tls
 	default:
-		errs = append(errs, fmt.Errorf("filter_chains: %d chains picked by filter_chain_match; a listener with a socket can have one chain that takes everything", len(chains)))
+		errs = append(errs, fmt.Errorf("filter_chains: found %d chains with filter_chain_match, but a listener with a socket supports only a single catch-all chain", len(chains)))
 	}
 	c.out.socket, c.out.findings = out, []*tally{c.census.take(c.decoder, l)}
 	out.Refused = errors.Join(append(errs, refusedBy(c.out.findings...))...)
@@ -206,7 +206,7 @@ func (c *listenerCompiler) socket(l *listenerv3.Listener) {
 func listenAddress(a *corev3.Address) (netip.AddrPort, error) {
 	s := a.GetSocketAddress()
 	if s == nil {
-		return netip.AddrPort{}, errors.New("only a socket_address can be listened on")
+		return netip.AddrPort{}, errors.New("the listener address must be a socket_address")
 	}
 	if err := checkSocketAddress(s, false); err != nil {
 		return netip.AddrPort{}, err
@@ -246,7 +246,7 @@ func (c *listenerCompiler) dispatch(l *listenerv3.Listener, logs []filter.Access
 			matched++
 		}
 		if ch.tls != nil {
-			errs = append(errs, fmt.Errorf("filter_chains %q: TLS inside of a tunnel is not supported", ch.name))
+			errs = append(errs, fmt.Errorf("filter_chains %q: TLS termination inside a tunnel is not supported", ch.name))
 		}
 	}
 	if def := c.out.defaultChain(); def != nil {
@@ -262,9 +262,9 @@ func (c *listenerCompiler) dispatch(l *listenerv3.Listener, logs []filter.Access
 	case len(chains) == 1:
 		out.Else = takesAll(chains[0])
 	case len(chains) > 1:
-		errs = append(errs, fmt.Errorf("filter_chains: %d chains and nothing that picks among them", len(chains)))
+		errs = append(errs, fmt.Errorf("filter_chains: found %d chains but no filter_chain_matcher to select one", len(chains)))
 	case out.Else == nil:
-		errs = append(errs, errors.New("filter_chains: there is none"))
+		errs = append(errs, errors.New("filter_chains: must not be empty"))
 	}
 	if out.Ranges == nil {
 		out.Ranges = program.NewRanges(0)

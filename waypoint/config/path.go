@@ -115,7 +115,7 @@ func (p *path) hops(e pathEnv) ([]program.Hop, error) {
 	hops = append(hops, p.to.socket.hops...)
 	authority, ok := p.authority.eval(&e)
 	if !ok || authority == "" {
-		return nil, fmt.Errorf("listener %q: tunneling_config.hostname has no value for this endpoint; its metadata does not say where to go", p.listener)
+		return nil, fmt.Errorf("listener %q: tunneling_config.hostname is empty for this endpoint because its metadata has no destination", p.listener)
 	}
 	c := &program.Connect{Authority: authority, UsePost: p.usePost, Told: p.told, Cluster: p.to.name}
 	for _, h := range p.headers {
@@ -155,7 +155,7 @@ func (p *path) reach(e pathEnv, shared map[string]stateValue) ([]program.Hop, er
 		dst = a
 	}
 	if !dst.IsValid() {
-		return nil, fmt.Errorf("cluster %q: there is no original destination", c.name)
+		return nil, fmt.Errorf("cluster %q: the connection has no original destination", c.name)
 	}
 	if o := c.base.orig.GetUpstreamPortOverride(); o != nil {
 		dst = netip.AddrPortFrom(dst.Addr(), uint16(o.GetValue()))

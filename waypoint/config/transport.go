@@ -106,7 +106,7 @@ func (d *decoder) internalUpstream(m *internalv3.InternalUpstreamTransport) *tra
 		case *metadatav3.MetadataKind_Cluster_:
 			// Only baggage reads cluster metadata across an internal connection; peers are known here without it.
 		default:
-			t.refused = fmt.Errorf("passthrough_metadata %q: only kinds host and cluster can be passed on", p.GetName())
+			t.refused = fmt.Errorf("passthrough_metadata %q: only the kinds host and cluster are supported", p.GetName())
 		}
 	}
 	return t

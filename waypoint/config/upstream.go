@@ -59,7 +59,7 @@ func (d *decoder) upstreamHTTP(c *clusterv3.Cluster, out *program.Cluster) (note
 			out.Outlier.Errors = statuses
 		}
 		if statuses == nil {
-			notes = append(notes, "outlier_detection.error_matcher: is more than a list of statuses; answers from 500 on count as errors")
+			notes = append(notes, "outlier_detection.error_matcher: only a list of status codes is supported; treating 5xx responses as errors")
 		}
 	}
 	names := o.GetUpstreamHttpProtocolOptions()
@@ -73,13 +73,13 @@ func (d *decoder) upstreamHTTP(c *clusterv3.Cluster, out *program.Cluster) (note
 		case *upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_Http2ProtocolOptions:
 			out.Protocol, out.HTTP2 = program.UpstreamHTTP2, http2(e.Http2ProtocolOptions)
 		default:
-			return notes, errors.New("explicit_http_config: only HTTP/1.1 and HTTP/2 are spoken upstream")
+			return notes, errors.New("explicit_http_config: only HTTP/1.1 and HTTP/2 are supported upstream")
 		}
 	case *upstreamv3.HttpProtocolOptions_UseDownstreamProtocolConfig:
 		out.Protocol, out.HTTP2 = program.UseDownstream, http2(p.UseDownstreamProtocolConfig.GetHttp2ProtocolOptions())
 		out.Heads.Case = d.headerCase(p.UseDownstreamProtocolConfig.GetHttpProtocolOptions())
 	default:
-		return notes, errors.New("HttpProtocolOptions: one of explicit_http_config and use_downstream_protocol_config is needed; auto_config is not supported")
+		return notes, errors.New("HttpProtocolOptions: explicit_http_config or use_downstream_protocol_config is required; auto_config is not supported")
 	}
 	return notes, nil
 }

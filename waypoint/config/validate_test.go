@@ -30,20 +30,20 @@ func TestBadResources(t *testing.T) {
 		e   = `{"@type": type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment, cluster_name: res, `
 	)
 	for _, tc := range []struct{ in, want string }{
-		{l + `internal_listener: {}}`, "filter_chains: there is none"},
-		{l + `filter_chains: [{filters: [{name: a}]}]}`, "address: is missing; only an internal_listener has none"},
-		{l + `internal_listener: {}, filter_chains: [{name: a}]}`, "filter_chains[0].filters: there is none"},
+		{l + `internal_listener: {}}`, "filter_chains: must not be empty"},
+		{l + `filter_chains: [{filters: [{name: a}]}]}`, "address: is required unless internal_listener is set"},
+		{l + `internal_listener: {}, filter_chains: [{name: a}]}`, "filter_chains[0].filters: must not be empty"},
 		{
 			l + `address: {socket_address: {address: nowhere, port_value: 1}}, filter_chains: [{filters: [{name: a}]}]}`,
 			`address.socket_address.address: "nowhere" is not an IP address`,
 		},
 		{
 			l + `address: {socket_address: {address: 1.2.3.4, port_value: 70000}}, filter_chains: [{filters: [{name: a}]}]}`,
-			"address.socket_address.port_value: 70000 is not a port|address.socket_address.port_value: value must be less than or equal to 65535",
+			"address.socket_address.port_value: 70000 is not a valid port|address.socket_address.port_value: value must be less than or equal to 65535",
 		},
 		{
 			l + `internal_listener: {}, filter_chain_matcher: {}, filter_chains: [{name: a, filters: [{name: a}]}, {name: a, filters: [{name: a}]}, {filters: [{name: a}]}]}`,
-			`filter_chains[1].name: "a" is there twice|filter_chains[2].name: is empty; filter_chain_matcher could not choose it`,
+			`filter_chains[1].name: duplicate name "a"|filter_chains[2].name: must not be empty, because filter_chain_matcher selects chains by name`,
 		},
 		{
 			l + `internal_listener: {}, filter_chains: [{filters: [{name: h, typed_config: {` + hcm + `, stat_prefix: x}}]}]}`,
@@ -61,9 +61,9 @@ func TestBadResources(t *testing.T) {
 			l + `internal_listener: {}, filter_chains: [{filters: [{name: h, typed_config: {"@type": type.googleapis.com/udpa.type.v1.TypedStruct, type_url: type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC, value: {stat_prefix: 3}}}]}]}`,
 			"filter_chains[0].filters[0].typed_config: TypedStruct of envoy.extensions.filters.network.rbac.v3.RBAC: *",
 		},
-		{c + `type: EDS}`, "eds_cluster_config.eds_config: is missing; type EDS needs it"},
-		{c + `lb_policy: CLUSTER_PROVIDED}`, "lb_policy: CLUSTER_PROVIDED goes with type ORIGINAL_DST and with no other"},
-		{c + `type: ORIGINAL_DST}`, "lb_policy: CLUSTER_PROVIDED goes with type ORIGINAL_DST and with no other"},
+		{c + `type: EDS}`, "eds_cluster_config.eds_config: is required for type EDS"},
+		{c + `lb_policy: CLUSTER_PROVIDED}`, "lb_policy: CLUSTER_PROVIDED and type ORIGINAL_DST must be used together"},
+		{c + `type: ORIGINAL_DST}`, "lb_policy: CLUSTER_PROVIDED and type ORIGINAL_DST must be used together"},
 		{c + `type: 99}`, "type: value must be one of the defined enum values"},
 		{
 			c + `load_assignment: {cluster_name: res, endpoints: [{lb_endpoints: [{endpoint: {address: {socket_address: {address: a.b, port_value: 1}}}}]}]}}`,
@@ -100,7 +100,7 @@ func TestNamesMustAgree(t *testing.T) {
 	res := samples(t)
 	for typeURL, name := range map[string]string{TypeCluster: "encap", TypeListener: "main_internal", TypeEndpoint: hello5000} {
 		raw := res.Of(typeURL, false)[name].Raw
-		if got := textOf(NewChecker().check(typeURL, "other", raw)); !strings.Contains(got, `is called "`+name+`" in itself`) {
+		if got := textOf(NewChecker().check(typeURL, "other", raw)); !strings.Contains(got, `the name inside the resource, "`+name+`", differs`) {
 			t.Errorf("%s: %s", name, got)
 		}
 	}

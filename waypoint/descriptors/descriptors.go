@@ -29,7 +29,7 @@ type Reserve struct {
 // there are few at all, it is a quarter.
 const kept = 64
 
-var errNone = errors.New("too many open files: the rest is kept for probes, metrics and istiod")
+var errNone = errors.New("too many open files: the remaining file descriptors are reserved for probes, metrics and istiod")
 
 // NewReserve returns the reserve of this process.
 func NewReserve(log *slog.Logger) *Reserve {
@@ -52,8 +52,8 @@ func (r *Reserve) check(c syscall.RawConn) error {
 	r.Refused.Add(1)
 	if now := time.Now().Unix(); now-r.told.Load() >= 60 {
 		r.told.Store(now)
-		r.log.Error("no file descriptors are left for connections: new ones are refused", "limit", r.limit, "kept", r.limit-r.most,
-			"raise", "the limit of open files of the container runtime (LimitNOFILE, ulimit -n)")
+		r.log.Error("out of file descriptors; rejecting new connections", "limit", r.limit, "kept", r.limit-r.most,
+			"raise", "the container runtime's open file limit (LimitNOFILE, ulimit -n)")
 	}
 	return errNone
 }

@@ -2,6 +2,7 @@ package diagnosis
 
 import (
 	"cmp"
+	"errors"
 	"maps"
 	"net/netip"
 	"slices"
@@ -46,7 +47,9 @@ type Case struct {
 func (c *Case) Failure() *failures.Failure {
 	r := c.Record
 	f := &failures.Failure{Cause: c.Cause, Session: r.Protocol == "", Limit: c.Limit, Setting: c.Setting, Status: c.Status, Said: failures.Clean(c.Said)}
-	if c.Err != nil {
+	if m, ok := errors.AsType[*message.Malformed](c.Err); ok {
+		f.Said = failures.Clean(m.Reason) // The sentence around it already calls the message invalid.
+	} else if c.Err != nil {
 		f.Said = failures.Clean(c.Err.Error())
 	}
 	if took, ok := r.Duration.Get(); ok {

@@ -16,7 +16,7 @@ import (
 
 // Log counts failures, and has lines written about them:
 //
-//	level=WARN msg="request failed" request="GET /cart" host=cart.shop source=spiffe://… status=503 cause=no_endpoints reason="Service cart.shop port 80 has no endpoint: …" look_at="…" …
+//	level=WARN msg="request failed" request="GET /cart" host=cart.shop source=spiffe://… status=503 cause=no_endpoints reason="Service cart.shop port 80 has no endpoints: …" look_at="…" …
 //
 // A kind of failure is its cause, its reason and where the request was to go. All methods may be called from any goroutine.
 type Log struct {

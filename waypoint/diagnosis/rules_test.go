@@ -40,8 +40,8 @@ func TestNearestRule(t *testing.T) {
 		rule("shop~80~cart.shop.svc.cluster.local", "shop.api.v2.0", `{"path_separated_prefix":"/api"}`),
 		rule("shop~80~cart.shop.svc.cluster.local", "shop.web.0", `{"safe_regex":{"regex":"/w[0-9]"}}`))
 	for path, want := range map[string]string{
-		"/catr": "no_route: no rule of VirtualService cart.shop and HTTPRoute api.v2.shop and HTTPRoute web.shop is for the request's path; there are rules for /cart*, /pay, /api/*, regex /w[0-9]",
-		"/pay":  "no_match: a rule of VirtualService cart.shop is for the request's path, but not for its method, headers or query parameters",
+		"/catr": "no_route: no rule of VirtualService cart.shop and HTTPRoute api.v2.shop and HTTPRoute web.shop matches the request path; the rules match /cart*, /pay, /api/*, regex /w[0-9]",
+		"/pay":  "no_match: a rule of VirtualService cart.shop matches the request path, but not the method, headers or query parameters",
 	} {
 		c := Case{Cause: failures.NoRoute, Record: &telemetry.Record{}, Routes: all, Request: &message.Head{Method: "GET", Path: path}}
 		if f := c.Failure(); f.Cause.String()+": "+f.Reason() != want {
@@ -57,7 +57,7 @@ func TestNoDestination(t *testing.T) {
 		"UnknownService": "no_destination: HTTPRoute api.shop sends the request to a backend that does not exist",
 		"inbound-vip|65535|http/zero-weight|internal.cluster.local": "configured_answer: HTTPRoute api.shop has no backend for the request",
 		"inbound-vip|80|http/v2|cart.shop.svc.cluster.local":        "no_destination: HTTPRoute api.shop sends the request to subset v2 of Service cart.shop, which no DestinationRule defines",
-		"outbound|81||cart.shop.svc.cluster.local":                  "no_destination: HTTPRoute api.shop sends the request to Service cart.shop port 81, and there is no such service, or it has no such port",
+		"outbound|81||cart.shop.svc.cluster.local":                  "no_destination: HTTPRoute api.shop sends the request to Service cart.shop port 81, but that service or port does not exist",
 	} {
 		r := &telemetry.Record{UpstreamCluster: cluster, FilterChain: "inbound-vip|80|http|cart.shop.svc.cluster.local"}
 		c := Case{Cause: failures.NoDestination, Record: r, Status: 500, Route: to}

@@ -169,7 +169,7 @@ func (b *requestBody) pump() {
 	e := b.e
 	defer func() {
 		if p := recover(); p != nil { // of a filter that looks at bodies: it must not end the process, nor pass for a whole body
-			e.env.Logger.Error("a filter panicked on a request's body", "panic", p, "stack", string(debug.Stack()))
+			e.env.Logger.Error("filter panicked while processing a request body", "panic", p, "stack", string(debug.Stack()))
 			e.down.Reset(message.InternalError)
 			b.resetSink(message.InternalError)
 		}

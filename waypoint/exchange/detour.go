@@ -33,7 +33,7 @@ type taken struct {
 }
 
 // errOver: the message has ended, and its body with it.
-var errOver = errors.New("the message is over")
+var errOver = errors.New("message has already ended")
 
 // take moves what there is of the body, and the filters that it has to pass, to whoever has taken it. from is the peer.
 func (p *passage) take(from filter.Source, came func(), budget *h2.Budget) *taken {

@@ -92,7 +92,7 @@ func (e *exchange) readRequest(limit int) (body []byte, complete bool, err error
 }
 
 // errNoAnswer: the client has gone, or its time is over.
-var errNoAnswer = errors.New("nobody waits for an answer")
+var errNoAnswer = errors.New("client is no longer waiting for the response")
 
 // answerBody returns the passage of the answer's body, which few answers need.
 func (e *exchange) answerBody() *passage {

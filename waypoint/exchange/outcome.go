@@ -58,7 +58,7 @@ var (
 	upstreamDuration = row(408, "UMSDR", "upstream_max_stream_duration_reached", "upstream max stream duration reached", failures.DurationLimit, "max_stream_duration", timeout|ofStream, 0)
 	requestSlow      = row(408, "", "request_overall_timeout", "request timeout", failures.SlowClient, "request_timeout", timeout|ofStream, 0)
 	// interrupted: a filter has ended the request.
-	interrupted = row(504, "UT", "filter_timeout", "upstream request timeout", failures.RouteTimeout, "the timeout of an extension", timeout|ofStream, 0)
+	interrupted = row(504, "UT", "filter_timeout", "upstream request timeout", failures.RouteTimeout, "a timeout set by an extension", timeout|ofStream, 0)
 
 	// withdrawn: the configuration has changed, and has nothing more for the request, or something against it. It has the answer of whoever says so.
 	withdrawn = row(503, "", "configuration_changed", "the configuration has changed", failures.NoService, "", 0, 0)
@@ -91,15 +91,15 @@ var (
 	noService     = row(503, "UF", "upstream_reset_before_response_started{remote_connection_failure}", "", failures.NoService, "", 0, 0)
 	redirected    = row(0, "", "direct_response", "", failures.Unknown, "", 0, 0)
 	configured    = row(0, "", "direct_response", "", failures.ConfiguredAnswer, "", 0, 0)
-	refusedConfig = row(500, "NFCF", "config_refused", "this waypoint cannot honour its configuration; see its log and /census", failures.RefusedConfig, "", 0, 0)
+	refusedConfig = row(500, "NFCF", "config_refused", "the waypoint does not support the configuration for this request; see its log and /census", failures.RefusedConfig, "", 0, 0)
 
 	// The request is not one that is taken.
 	headSlow       = row(408, "", "request_header_timeout", "request header timeout", failures.SlowClient, "", 0, 0)
-	noHost         = row(400, "", "missing_host_header", "", failures.BadRequest, "it has no Host", 0, 0)
-	badAuthority   = row(400, "DPE", "invalid_authority", "", failures.BadRequest, "its authority is not host[:port]", 0, 0)
-	noPath         = row(404, "", "missing_path_rejected", "", failures.BadRequest, "it has no path", 0, 0)
-	relativePath   = row(404, "", "absolute_path_rejected", "", failures.BadRequest, "its path does not begin with /", 0, 0)
-	badPath        = row(400, "", "path_normalization_failed", "", failures.BadRequest, "its path has characters, or escaped slashes, that are not taken", 0, 0)
+	noHost         = row(400, "", "missing_host_header", "", failures.BadRequest, "the Host header is missing", 0, 0)
+	badAuthority   = row(400, "DPE", "invalid_authority", "", failures.BadRequest, "the authority is not a valid host[:port]", 0, 0)
+	noPath         = row(404, "", "missing_path_rejected", "", failures.BadRequest, "the path is missing", 0, 0)
+	relativePath   = row(404, "", "absolute_path_rejected", "", failures.BadRequest, "the path does not start with /", 0, 0)
+	badPath        = row(400, "", "path_normalization_failed", "", failures.BadRequest, "the path contains invalid characters or escaped slashes", 0, 0)
 	escapedPath    = row(307, "", "path_normalization_failed", "", failures.Unknown, "", 0, 0)
 	upgradeRefused = row(403, "", "upgrade_failed", "", failures.UpgradeRefused, "", 0, 0)
 	strictHeader   = row(400, "IH", "request_headers_failed_strict_check", "", failures.BadRequest, "", 0, 0)
@@ -365,7 +365,7 @@ func (e *exchange) cutOff(err error) {
 
 // noteNotPassed notes why the body of an answer has not come through the filters.
 func (e *exchange) noteNotPassed(err error) {
-	r := brokenFilter.because("a filter cannot take the answer's body: " + err.Error())
+	r := brokenFilter.because("a filter failed to process the response body: " + err.Error())
 	if errors.Is(err, errNoRoom) {
 		r = overloaded.reply()
 	} else if said, ok := errors.AsType[*filter.Reply](err); ok {

@@ -135,7 +135,7 @@ func (p *passage) catchUp() error {
 const firstAhead = 4 << 10
 
 // errNoRoom: all exchanges together hold as much of bodies as there may be.
-var errNoRoom = errors.New("there is no memory for the body")
+var errNoRoom = errors.New("not enough memory to buffer the body")
 
 // readAhead reads from a stream until so many bytes are kept, or all. came is told what each Read has given, before filters change it.
 func (p *passage) readAhead(from source, limit int, budget *h2.Budget, came func(n int, err error)) error {

@@ -31,7 +31,7 @@ func (e *exchange) checkNames() bool {
 	if c, ok := e.down.(lastOne); ok {
 		c.CloseAfter()
 	}
-	e.reply(e.malformed(&message.Malformed{Status: http.StatusBadRequest, Details: "http1.unexpected_underscore", Reason: "an underscore in a field name"}))
+	e.reply(e.malformed(&message.Malformed{Status: http.StatusBadRequest, Details: "http1.unexpected_underscore", Reason: "underscore in a header name"}))
 	return false
 }
 

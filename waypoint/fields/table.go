@@ -102,7 +102,7 @@ func parse(text string) (*Table, error) {
 		case line == "" || line[0] == '#':
 		case line[0] == '[':
 			if message = strings.Trim(line, "[]"); t.Messages[message] {
-				err = fmt.Errorf("[%s] is there twice", message)
+				err = fmt.Errorf("duplicate section [%s]", message)
 			}
 			t.Messages[message] = true
 		case strings.HasPrefix(line, "secure |"):
@@ -123,12 +123,12 @@ func parse(text string) (*Table, error) {
 func parseRule(line string) (Rule, error) {
 	cols := strings.SplitN(line, "|", 3)
 	if len(cols) != 3 || cols[2] == "" {
-		return Rule{}, errors.New("want field | class | where or why")
+		return Rule{}, errors.New("invalid line: expected field | class | location or reason")
 	}
 	name := strings.TrimSpace(cols[1])
 	class := slices.Index(classNames[:], name)
 	if class < 0 {
-		return Rule{}, fmt.Errorf("%q is no class", name)
+		return Rule{}, fmt.Errorf("unknown class %q", name)
 	}
 	return Rule{Path: strings.TrimSpace(cols[0]), Class: Class(class), Why: strings.TrimSpace(cols[2])}, nil
 }
@@ -140,7 +140,7 @@ func (t *Table) addWhole(line string) error {
 		return err
 	}
 	if t.Types[r.Path] != nil {
-		return fmt.Errorf("%s is there twice", r.Path)
+		return fmt.Errorf("duplicate entry for %s", r.Path)
 	}
 	r.Elsewhere = true // a filter that is not there is refused by name when the chain is compiled
 	t.Types[r.Path] = &r
@@ -173,14 +173,14 @@ func (t *Table) enter(r *Rule) error {
 	path, value, has := strings.Cut(r.Path, " = ")
 	if !has {
 		if t.Rules[r.Path] != nil {
-			return fmt.Errorf("%s is there twice", r.Path)
+			return fmt.Errorf("duplicate entry for %s", r.Path)
 		}
 		t.Rules[r.Path] = r
 		return nil
 	}
 	all := t.Rules[path]
 	if all == nil {
-		return fmt.Errorf("%s: the line for all values must come first", path)
+		return fmt.Errorf("%s: the line without a value must be first", path)
 	}
 	if all.Values == nil {
 		all.Values = map[string]*Rule{}
@@ -193,8 +193,8 @@ func (t *Table) enter(r *Rule) error {
 func (t *Table) Unlisted(message protoreflect.FullName, path string) *Rule {
 	for _, p := range t.secure {
 		if strings.HasPrefix(string(message), p) {
-			return &Rule{Path: path, Class: Refused, Why: "not known here, and it could matter to security"}
+			return &Rule{Path: path, Class: Refused, Why: "this field is not supported, and ignoring it could affect security"}
 		}
 	}
-	return &Rule{Path: path, Class: Reported, Why: "not known here"}
+	return &Rule{Path: path, Class: Reported, Why: "this field is not supported"}
 }

@@ -4,11 +4,11 @@ import "testing"
 
 func TestTableSyntax(t *testing.T) {
 	for text, want := range map[string]string{
-		"[a.B]\nx | honoured":                          "fields.txt:2: want field | class | where or why",
-		"[a.B]\nx | well | why":                        `fields.txt:2: "well" is no class`,
-		"[a.B]\nx | inert | why\nx | inert | why":      "fields.txt:3: a.B.x is there twice",
-		"[a.B]\nx = 1 | inert | why":                   "fields.txt:2: a.B.x: the line for all values must come first",
-		"[a.B]\n[a.B]":                                 "fields.txt:2: [a.B] is there twice",
+		"[a.B]\nx | honoured":                          "fields.txt:2: invalid line: expected field | class | location or reason",
+		"[a.B]\nx | well | why":                        `fields.txt:2: unknown class "well"`,
+		"[a.B]\nx | inert | why\nx | inert | why":      "fields.txt:3: duplicate entry for a.B.x",
+		"[a.B]\nx = 1 | inert | why":                   "fields.txt:2: a.B.x: the line without a value must be first",
+		"[a.B]\n[a.B]":                                 "fields.txt:2: duplicate section [a.B]",
 		"secure | a.\n[a.B]\nx | honoured | program.X": "",
 	} {
 		_, err := parse(text)

@@ -126,7 +126,7 @@ func (d *chunks) endLine(c byte) error {
 		d.overhead = 0
 	}
 	if d.overhead > maxChunkOverhead {
-		return bad("the chunk-size lines are much longer than the data")
+		return bad("too much chunk framing overhead for the amount of data")
 	}
 	return nil
 }

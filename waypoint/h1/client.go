@@ -155,7 +155,7 @@ func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 	}
 	if err == nil && h.Informational() {
 		if s.interim++; s.interim > maxInterim {
-			err = bad("too many informational answers")
+			err = bad("too many informational responses")
 		}
 	}
 	if err != nil {
@@ -187,7 +187,7 @@ func (s *ClientConn) ReadHead(h *message.Head) (end bool, err error) {
 }
 
 // TLSRecord ends the reason of an answer that is one of TLS: mostly an alert, of a server that wants a handshake and not a request.
-const TLSRecord = "it is a record of TLS"
+const TLSRecord = "received a TLS record instead of HTTP"
 
 func isTLS(b []byte) bool { return len(b) > 1 && (b[0] == 21 || b[0] == 22) && b[1] == 3 }
 

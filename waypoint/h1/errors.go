@@ -42,7 +42,7 @@ func fromUpstream(err error) error {
 	if m == nil {
 		return err
 	}
-	return &message.Malformed{Status: http.StatusBadGateway, Details: m.Details, Reason: "response: " + m.Reason}
+	return &message.Malformed{Status: http.StatusBadGateway, Details: m.Details, Reason: m.Reason}
 }
 
 // lost is a transport error, as a ResetError.
@@ -66,10 +66,10 @@ func cutOff(err error) error {
 
 // Misuse of a writer by our own code: the message could not be framed as its head says.
 var (
-	errNoHead   = errors.New("h1: body before head")
-	errTwoHeads = errors.New("h1: a head after the final head")
+	errNoHead   = errors.New("h1: body written before headers")
+	errTwoHeads = errors.New("h1: headers written after the final headers")
 	errEnded    = errors.New("h1: write after the end of the message")
 	errTooLong  = errors.New("h1: body longer than its content-length")
 	errTooShort = errors.New("h1: body shorter than its content-length")
-	errHead     = errors.New("h1: head has a character or a content-length that cannot be sent")
+	errHead     = errors.New("h1: headers contain an invalid character or an invalid content-length")
 )

@@ -20,7 +20,7 @@ func parseLines(b []byte, pos int, lines []line, size int, l *Options) ([]line, 
 	for {
 		eol := bytes.IndexByte(b[pos:], '\n') + pos
 		if eol <= pos || b[eol-1] != '\r' {
-			return lines, bad("a line ends with LF alone")
+			return lines, bad("line ends with LF instead of CRLF")
 		}
 		if eol == pos+1 {
 			return lines, nil
@@ -39,7 +39,7 @@ func parseLines(b []byte, pos int, lines []line, size int, l *Options) ([]line, 
 			n++
 		}
 		if n == 0 || n == len(text) {
-			return lines, bad("a field line without a name or without a colon")
+			return lines, bad("header line has no name or no colon")
 		}
 		value, valueEnd := pos+n+1, eol-1
 		for value < valueEnd && space(b[value]) {
@@ -49,7 +49,7 @@ func parseLines(b []byte, pos int, lines []line, size int, l *Options) ([]line, 
 			valueEnd--
 		}
 		if !header.ValidValue(b[value:valueEnd]) {
-			return lines, malformed(http.StatusBadRequest, detailInvalidCharacters, "a control character in a field value")
+			return lines, malformed(http.StatusBadRequest, detailInvalidCharacters, "control character in a header value")
 		}
 		if size += n + valueEnd - value; size > l.MaxHeadBytes {
 			return lines, message.HeadTooLong("http1", l.MaxHeadBytes)
@@ -62,11 +62,11 @@ func parseLines(b []byte, pos int, lines []line, size int, l *Options) ([]line, 
 func badName(text []byte, at int) error {
 	switch c := text[at]; {
 	case at == 0 && space(c):
-		return bad("a folded line (obs-fold)") // Envoy joins it to the line before
+		return bad("obsolete header line folding (obs-fold)") // Envoy joins it to the line before
 	case space(c):
-		return bad("space in or after a field name")
+		return bad("space in or after a header name")
 	default:
-		return bad("an illegal character in a field name")
+		return bad("invalid character in a header name")
 	}
 }
 
@@ -100,7 +100,7 @@ func (c *connection) nominate(value string, f *header.Fields) error {
 			continue
 		}
 		if nominated++; nominated >= maxNominated && !c.answer {
-			return malformed(http.StatusBadRequest, detailConnectionHeader, "Connection names too many fields")
+			return malformed(http.StatusBadRequest, detailConnectionHeader, "Connection header lists too many headers")
 		}
 		switch {
 		case strings.EqualFold(name, "close"):
@@ -117,7 +117,7 @@ func (c *connection) nominate(value string, f *header.Fields) error {
 				if c.answer {
 					continue
 				}
-				return malformed(http.StatusBadRequest, detailConnectionHeader, "Connection names "+name)
+				return malformed(http.StatusBadRequest, detailConnectionHeader, "Connection header must not list "+name)
 			}
 			f.DelName(name)
 		}

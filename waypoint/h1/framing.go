@@ -107,7 +107,7 @@ func (c *collected) collect(text string, lines []line, f *header.Fields) error {
 		c.upgrade, c.upgrades = "", 0 // Upgrade is for this connection only, and must be named (RFC 9110, 7.8)
 	}
 	if c.upgrades > 1 && !c.answer { // an answer may list what else its server speaks
-		return bad("several Upgrade fields")
+		return bad("multiple Upgrade headers")
 	}
 	return nil
 }
@@ -116,19 +116,19 @@ func (c *collected) collect(text string, lines []line, f *header.Fields) error {
 func (c *collected) frame(v message.Version) (kind bodyKind, length int64, err error) {
 	switch {
 	case c.codings > 0 && c.lengths > 0:
-		return 0, 0, malformed(http.StatusBadRequest, detailLengthAndChunked, "both Transfer-Encoding and Content-Length")
+		return 0, 0, malformed(http.StatusBadRequest, detailLengthAndChunked, "both Transfer-Encoding and Content-Length are set")
 	case c.codings > 0 && v == message.HTTP10:
 		return 0, 0, malformed(http.StatusBadRequest, detailTransferEncoding, "Transfer-Encoding in HTTP/1.0")
 	case c.codings > 1 || c.codings == 1 && !strings.EqualFold(c.coding, "chunked"):
-		return 0, 0, malformed(http.StatusNotImplemented, detailTransferEncoding, "a transfer coding other than chunked alone")
+		return 0, 0, malformed(http.StatusNotImplemented, detailTransferEncoding, "unsupported Transfer-Encoding: only chunked is allowed")
 	case c.codings == 1:
 		return chunked, 0, nil
 	case c.lengths > 1:
-		return 0, 0, bad("Content-Length repeated") // equal values, too: Envoy
+		return 0, 0, bad("multiple Content-Length headers") // equal values, too: Envoy
 	case c.lengths == 1:
 		n, ok := header.ParseLength(c.length)
 		if !ok {
-			return 0, 0, bad("Content-Length is not one decimal number")
+			return 0, 0, bad("Content-Length is not a single decimal number")
 		}
 		return fixed, n, nil
 	}

@@ -42,9 +42,9 @@ func understood(t *testing.T, head string) string {
 func TestRequestHeads(t *testing.T) {
 	const (
 		get       = "GET / HTTP/1.1|Host: a|"
-		noVersion = "refused 400: the request line does not end in a version"
-		illegal   = "refused 400: an illegal character in the target"
-		noColon   = "refused 400: a field line without a name or without a colon"
+		noVersion = "refused 400: request line does not end with an HTTP version"
+		illegal   = "refused 400: invalid character in the request target"
+		noColon   = "refused 400: header line has no name or no colon"
 	)
 	for head, want := range map[string]string{
 		"GET":                     "refused 400: no target in the request line",
@@ -53,8 +53,8 @@ func TestRequestHeads(t *testing.T) {
 		"GET /\x7f":               illegal,
 		"GET  HTTP/1.1":           illegal,
 		"GET /!~ HTTP/1.1|Host:a": "a /!~",
-		"GET / HTTP/9.0":          "refused 426: a version other than HTTP/1.1",
-		"GET / HTTP/0.9":          "refused 426: a version other than HTTP/1.1",
+		"GET / HTTP/9.0":          "refused 426: unsupported HTTP version: HTTP/1.1 is required",
+		"GET / HTTP/0.9":          "refused 426: unsupported HTTP version: HTTP/1.1 is required",
 		"GET / HTTP/x.1":          noVersion,
 		"GET / HTTP/1.x":          noVersion,
 		"GET / HTTP/1,1":          noVersion,
@@ -62,7 +62,7 @@ func TestRequestHeads(t *testing.T) {
 		"GET / HTTP/1.11":         noVersion,
 
 		"GET HTTPS://b HTTP/1.1|Host:":       "https b /",
-		"GET http://b/c HTTP/1.1|Host: a@":   "refused 400: Host is not host[:port]",
+		"GET http://b/c HTTP/1.1|Host: a@":   "refused 400: Host header is not a valid host[:port]",
 		"GET http:///c HTTP/1.1|Host: a":     "refused 400: the target's authority is not host[:port]",
 		"OPTIONS x HTTP/1.1|Host: a":         "refused 400: the target is neither a path nor an absolute URI",
 		"CONNECT [::1]:1 HTTP/1.1|Host: a":   "[::1]:1",
@@ -72,13 +72,13 @@ func TestRequestHeads(t *testing.T) {
 		get + "A:|B: \t|C:\t1 2\t |D:x":      "a / a= b= c=1 2 d=x",
 		get + "A":                            noColon,
 		get + ":":                            noColon,
-		get + "A b: 1":                       "refused 400: space in or after a field name",
-		get + "@: 1":                         "refused 400: an illegal character in a field name",
+		get + "A b: 1":                       "refused 400: space in or after a header name",
+		get + "@: 1":                         "refused 400: invalid character in a header name",
 		get + "TE: gzip, Trailers|TE: x":     "a / te=trailers",
 		get + "TE: gzip":                     "a /",
 		get + "Connection: ,,B,|B: 1|C: 2":   "a / c=2",
 		get + "Connection:b|Connection:c|C:": "a /",
-		get + "Connection: forwarded":        "refused 400: Connection names forwarded",
+		get + "Connection: forwarded":        "refused 400: Connection header must not list forwarded",
 
 		get + "Connection: a,b,c,d,e,f,g,h,i,,|I: 1":    "a /",
 		get + "Upgrade: a|Upgrade: b|Connection: te|A:": "a / a=",

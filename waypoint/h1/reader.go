@@ -63,7 +63,7 @@ func (r *reader) fill() error {
 	b := r.buffer()
 	if more := b.growth(); more > 0 && r.lim.Room != nil {
 		if !r.lim.Room.Hold(more) {
-			return malformed(http.StatusServiceUnavailable, detailOverload, "there is no memory for a long head")
+			return malformed(http.StatusServiceUnavailable, detailOverload, "not enough memory for large headers")
 		}
 		r.held += more
 	}
@@ -90,7 +90,7 @@ func (r *reader) release() {
 func (r *reader) section(u []byte, seen *int) ([]byte, error) {
 	switch end, bareLF := scan(u, seen); {
 	case bareLF:
-		return nil, bad("a line ends with LF alone")
+		return nil, bad("line ends with LF instead of CRLF")
 	case end > 0:
 		return u[:end], nil
 	case len(u) > r.lim.mostRaw():
@@ -306,7 +306,7 @@ func (r *reader) takeTrailers(u []byte) (err error) {
 		switch header.Lookup(name) {
 		case header.Host, header.ContentLength, header.TransferEncoding, header.Authorization:
 			if !r.chunk.answer {
-				return bad(name + " in trailers")
+				return bad(name + " is not allowed in trailers")
 			}
 		}
 	}

@@ -46,7 +46,7 @@ func parseRequest(b []byte, buf *buffer, h *message.Head, l *Options) (framing, 
 func requestLine(b []byte, acceptHTTP10 bool) (method string, target [2]int, v message.Version, err error) {
 	eol := bytes.IndexByte(b, '\n')
 	if eol < 1 || b[eol-1] != '\r' {
-		return "", target, 0, bad("the request line ends with LF alone")
+		return "", target, 0, bad("request line ends with LF instead of CRLF")
 	}
 	text := b[:eol-1]
 	sp := bytes.IndexByte(text, ' ')
@@ -60,7 +60,7 @@ func requestLine(b []byte, acceptHTTP10 bool) (method string, target [2]int, v m
 	target = [2]int{sp + 1, sp + 1 + len(path)}
 	switch {
 	case !visible(path):
-		return method, target, 0, malformed(http.StatusBadRequest, detailInvalidURL, "an illegal character in the target")
+		return method, target, 0, malformed(http.StatusBadRequest, detailInvalidURL, "invalid character in the request target")
 	case !versioned:
 		return method, target, 0, malformed(http.StatusUpgradeRequired, detailLowVersion, "HTTP/0.9")
 	case string(version) == "HTTP/1.1":
@@ -70,9 +70,9 @@ func requestLine(b []byte, acceptHTTP10 bool) (method string, target [2]int, v m
 	case string(version) == "HTTP/1.0":
 		return method, target, 0, malformed(http.StatusUpgradeRequired, detailLowVersion, "HTTP/1.0")
 	case len(version) == len("HTTP/1.1") && string(version[:5]) == "HTTP/" && digit(version[5]) && version[6] == '.' && digit(version[7]):
-		return method, target, 0, malformed(http.StatusUpgradeRequired, detailLowVersion, "a version other than HTTP/1.1")
+		return method, target, 0, malformed(http.StatusUpgradeRequired, detailLowVersion, "unsupported HTTP version: HTTP/1.1 is required")
 	default:
-		return method, target, 0, bad("the request line does not end in a version")
+		return method, target, 0, bad("request line does not end with an HTTP version")
 	}
 }
 
@@ -134,7 +134,7 @@ func parseTarget(t string, h *message.Head) error {
 	if h.Path == "" {
 		h.Path = "/"
 	} else if h.Path[0] != '/' { // Envoy finds no route for a query without a path, others take the path for "/"
-		return malformed(http.StatusBadRequest, detailInvalidURL, "the target has a query or a fragment, and no path")
+		return malformed(http.StatusBadRequest, detailInvalidURL, "request target has a query or fragment but no path")
 	}
 	return nil
 }
@@ -145,13 +145,13 @@ func parseTarget(t string, h *message.Head) error {
 func (c *collected) takeHost(h *message.Head) error {
 	switch {
 	case c.hosts == 0:
-		return malformed(http.StatusBadRequest, detailMissingHost, "no Host")
+		return malformed(http.StatusBadRequest, detailMissingHost, "the Host header is missing")
 	case c.hosts > 1:
-		return malformed(http.StatusBadRequest, detailInvalidAuthority, "several Host fields")
+		return malformed(http.StatusBadRequest, detailInvalidAuthority, "multiple Host headers")
 	case c.host == "" && h.Authority != "":
 		return nil
 	case !ValidAuthority(c.host):
-		return malformed(http.StatusBadRequest, detailInvalidAuthority, "Host is not host[:port]")
+		return malformed(http.StatusBadRequest, detailInvalidAuthority, "Host header is not a valid host[:port]")
 	}
 	h.Authority = cmp.Or(h.Authority, c.host)
 	return nil
@@ -206,12 +206,12 @@ func (c *collected) takeUpgrade(h *message.Head, fr *framing) error {
 	connect := h.Method == "CONNECT"
 	switch {
 	case c.upgrades > 0 && c.upgrade == "":
-		return bad("an empty Upgrade") // Envoy takes it for a protocol that is not allowed
+		return bad("empty Upgrade header") // Envoy takes it for a protocol that is not allowed
 	case connect && fr.kind == chunked:
 		return malformed(http.StatusNotImplemented, detailTransferEncoding, "CONNECT with a body")
 	case (connect || c.upgrade != "") && (fr.kind == chunked || fr.length > 0):
 		// Envoy takes everything after the head of an upgrade as the new protocol's; a server would take the body first.
-		return malformed(http.StatusBadRequest, detailBodyDisallowed, "a body on a request for another protocol")
+		return malformed(http.StatusBadRequest, detailBodyDisallowed, "upgrade request has a body")
 	case connect:
 		h.Fields.Del(header.ContentLength) // it was 0
 		fr.kind, fr.length = noBody, 0

@@ -46,7 +46,7 @@ func parseResponse(b []byte, buf *buffer, h *message.Head, l *Options, q asked) 
 func statusLine(b []byte) (status int, v message.Version, err error) {
 	eol := bytes.IndexByte(b, '\n')
 	if eol < 1 || b[eol-1] != '\r' {
-		return 0, 0, bad("the status line ends with LF alone")
+		return 0, 0, bad("status line ends with LF instead of CRLF")
 	}
 	t := b[:eol-1]
 	switch {
@@ -77,27 +77,27 @@ func (c *collected) frameResponse(h *message.Head, fr *framing, q asked) error {
 	switch {
 	case s == http.StatusSwitchingProtocols:
 		if q.upgrade == "" || c.upgrade == "" || c.upgrades > 1 || !token(q.upgrade, c.upgrade) {
-			return bad("101 for a protocol that was not asked for")
+			return bad("101 response switches to a protocol that was not requested")
 		}
 		if fr.kind == chunked || fr.length > 0 {
-			return malformed(http.StatusBadRequest, detailTENotAllowed, "a body on 101")
+			return malformed(http.StatusBadRequest, detailTENotAllowed, "101 response has a body")
 		}
 		h.Upgrade = c.upgrade
 		h.Fields.Del(header.ContentLength)
 		fr.kind, fr.length, fr.keepAlive = raw, 0, false
 	case q.connect && s >= 200 && s < 300:
 		if fr.kind == chunked {
-			return malformed(http.StatusBadRequest, detailTransferEncoding, "Transfer-Encoding in an answer to CONNECT")
+			return malformed(http.StatusBadRequest, detailTransferEncoding, "Transfer-Encoding in a response to CONNECT")
 		}
 		h.Fields.Del(header.ContentLength) // without meaning here (RFC 9110, 9.3.6)
 		fr.kind, fr.length, fr.keepAlive = raw, 0, false
 	case s < 200 || s == 204:
 		// Envoy's strict_1xx_and_204_response_headers: a zero length is harmless, anything else is another message's body.
 		if fr.kind == chunked {
-			return malformed(http.StatusBadRequest, detailTENotAllowed, "Transfer-Encoding in a 1xx or 204")
+			return malformed(http.StatusBadRequest, detailTENotAllowed, "Transfer-Encoding in a 1xx or 204 response")
 		}
 		if fr.length > 0 {
-			return malformed(http.StatusBadRequest, detailLengthNotAllowed, "Content-Length in a 1xx or 204")
+			return malformed(http.StatusBadRequest, detailLengthNotAllowed, "Content-Length in a 1xx or 204 response")
 		}
 		h.Fields.Del(header.ContentLength)
 		fr.kind, fr.length = noBody, 0

@@ -20,7 +20,7 @@ var ErrNotReady error = notReady{}
 
 type notReady struct{}
 
-func (notReady) Error() string   { return "h2: nothing has come" }
+func (notReady) Error() string   { return "h2: no data available yet" }
 func (notReady) Timeout() bool   { return true }
 func (notReady) Temporary() bool { return true }
 

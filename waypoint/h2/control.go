@@ -13,7 +13,7 @@ const settingsCost = 10
 
 func (c *Conn) onSettings(h frameHeader, p []byte) error {
 	if h.has(flagAck) && len(p) > 0 || len(p)%6 != 0 {
-		return connError(message.FrameSizeError, "SETTINGS of a wrong length")
+		return connError(message.FrameSizeError, "SETTINGS frame has an invalid length")
 	}
 	if h.has(flagAck) {
 		c.reader.acked = true
@@ -58,7 +58,7 @@ func (c *Conn) apply(s setting) error {
 		o.enc.setTableSize(s.value)
 	case settingEnablePush:
 		if s.value > 1 || c.client && s.value != 0 {
-			return connError(message.ProtocolError, "a bad SETTINGS_ENABLE_PUSH")
+			return connError(message.ProtocolError, "invalid SETTINGS_ENABLE_PUSH")
 		}
 	case settingMaxConcurrentStreams:
 		c.mu.Lock()
@@ -76,7 +76,7 @@ func (c *Conn) apply(s setting) error {
 		o.peerMaxFrame = int(min(s.value, largestFrame))
 	case settingEnableConnectProtocol:
 		if s.value > 1 || s.value == 0 && o.peerConnect {
-			return connError(message.ProtocolError, "a bad SETTINGS_ENABLE_CONNECT_PROTOCOL")
+			return connError(message.ProtocolError, "invalid SETTINGS_ENABLE_CONNECT_PROTOCOL")
 		}
 		o.peerConnect = s.value == 1
 	}
@@ -96,7 +96,7 @@ func (c *Conn) applyWindow(size int64) error {
 	for _, s := range c.streams {
 		s.send.most += delta
 		if s.send.window += delta; s.send.window > maxWindow {
-			return connError(message.FlowControlError, "SETTINGS_INITIAL_WINDOW_SIZE makes a window overflow")
+			return connError(message.FlowControlError, "SETTINGS_INITIAL_WINDOW_SIZE overflows a stream window")
 		}
 		if s.send.window > 0 {
 			s.send.credit.Signal()
@@ -188,11 +188,11 @@ func (c *Conn) onPriority(h frameHeader, p []byte) error {
 		code = message.ProtocolError // a stream cannot depend on itself
 	}
 	if s := c.lookup(h.streamID); s != nil {
-		return c.streamError(s, code, "a bad PRIORITY")
+		return c.streamError(s, code, "invalid PRIORITY frame")
 	}
 	if c.idle(h.streamID) {
 		// A stream that is idle cannot be reset (RFC 9113, 6.4).
-		return connError(code, "a bad PRIORITY on an idle stream")
+		return connError(code, "invalid PRIORITY frame on an idle stream")
 	}
 	return nil
 }

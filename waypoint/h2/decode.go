@@ -89,22 +89,22 @@ func (b *block) emit(f hpack.HeaderField) bool {
 	}
 	b.regular = true
 	if !header.ValidName(f.Name) {
-		b.fail("a field name is empty, not lower-case or has a character that names do not have")
+		b.fail("header name is empty, is not lowercase or contains an invalid character")
 		return true
 	}
 	value := strings.Trim(f.Value, " \t")
 	if !header.ValidValue([]byte(value)) {
-		b.fail("the value of field " + f.Name + " has a control character")
+		b.fail("value of header " + f.Name + " contains a control character")
 		return true
 	}
 	id := header.Lookup(f.Name)
 	switch id {
 	case header.Connection, header.KeepAlive, header.ProxyConnection, header.TransferEncoding, header.Upgrade:
-		b.fail("field " + f.Name + " belongs to HTTP/1.1 connections")
+		b.fail("connection-specific header " + f.Name + " is not allowed in HTTP/2")
 		return true
 	case header.TE:
 		if !strings.EqualFold(value, "trailers") {
-			b.fail("field te says something other than trailers")
+			b.fail("te header has a value other than trailers")
 			return true
 		}
 		if b.head.Fields.Has(id) {
@@ -113,7 +113,7 @@ func (b *block) emit(f hpack.HeaderField) bool {
 	case header.ContentLength:
 		n, ok := header.ParseLength(f.Value) // no space around it (RFC 9113, 8.2.1)
 		if !ok || b.contentLength >= 0 {
-			b.fail("content-length is no number, or there are two")
+			b.fail("invalid or duplicate content-length")
 			return true
 		}
 		b.contentLength = n
@@ -158,13 +158,13 @@ func (b *block) pseudo(name, value string) {
 	case b.kind == blockTrailer:
 		b.fail("pseudo-header " + name + " in trailers")
 	case (which == pseudoStatus) != (b.kind == blockResponse):
-		b.fail("pseudo-header " + name + " in the wrong kind of message")
+		b.fail("pseudo-header " + name + " is not allowed in this message type")
 	case b.regular:
-		b.fail("pseudo-header " + name + " after a regular field")
+		b.fail("pseudo-header " + name + " after a regular header")
 	case b.seen&which != 0:
-		b.fail("pseudo-header " + name + " came twice")
+		b.fail("pseudo-header " + name + " is duplicated")
 	case which == pseudoProtocol && !b.connectProtocol:
-		b.fail("extended CONNECT was not offered")
+		b.fail("extended CONNECT is not enabled")
 	case which == pseudoStatus:
 		if len(value) != 3 || value[0] < '1' || value[0] > '9' || !isDigit(value[1]) || !isDigit(value[2]) {
 			b.fail(":status is not three digits")
@@ -200,7 +200,7 @@ func (b *block) finish() {
 		case s > 599:
 			b.fail(":status is above 599")
 		case s == 101:
-			b.fail("HTTP/2 has no 101") // RFC 9113, 8.6
+			b.fail("status 101 is not allowed in HTTP/2") // RFC 9113, 8.6
 		case s < 200 && b.end:
 			b.fail("an informational response ends the stream")
 		}
@@ -213,26 +213,26 @@ func (b *block) finish() {
 func (b *block) finishRequest() {
 	h := b.head
 	if !validMethod(h.Method) {
-		b.fail(":method is missing, is no token or has small letters")
+		b.fail(":method is missing, is not a valid token or contains lowercase letters")
 		return
 	}
 	if !b.hostAsAuthority() {
 		return
 	}
 	if h.Authority != "" && !validAuthority(h.Authority) || h.Authority == "" && b.seen&pseudoAuthority != 0 {
-		b.fail(":authority is not host and port")
+		b.fail(":authority is not a valid host[:port]")
 		return
 	}
 	extended := b.seen&pseudoProtocol != 0
 	switch {
 	case extended && (h.Method != "CONNECT" || !header.ValidToken(h.Upgrade)):
-		b.fail(":protocol without CONNECT, or it is no token")
+		b.fail(":protocol is not a valid token or is used without CONNECT")
 	case h.Method == "CONNECT" && !extended:
 		if b.seen&(pseudoScheme|pseudoPath) != 0 || h.Authority == "" {
-			b.fail("CONNECT has :authority and neither :scheme nor :path") // RFC 9113, 8.5
+			b.fail("CONNECT requires :authority and must not have :scheme or :path") // RFC 9113, 8.5
 		}
 	case !validScheme(h.Scheme):
-		b.fail(":scheme is missing or is none")
+		b.fail(":scheme is missing or invalid")
 	case !validPath(h.Path, h.Method):
 		b.fail(":path is missing, does not begin with a slash, or has a space or control character")
 	case extended && h.Authority == "":
@@ -258,7 +258,7 @@ func (b *block) hostAsAuthority() bool {
 		b.head.Fields.Del(header.Host)
 		return true
 	default:
-		b.fail("host came twice")
+		b.fail("duplicate host header")
 		return false
 	}
 }

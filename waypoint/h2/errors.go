@@ -10,15 +10,15 @@ import (
 // Why [Conn.Open] gives no stream. The connection itself may be well; a pool then uses another.
 var (
 	// ErrGoAway: the peer sent GOAWAY, or this side is shutting down. This connection gives no stream any more.
-	ErrGoAway = errors.New("h2: the connection takes no new streams (GOAWAY)")
+	ErrGoAway = errors.New("h2: connection does not accept new streams (GOAWAY)")
 	// ErrTooManyStreams: as many streams are open as the peer allows (SETTINGS_MAX_CONCURRENT_STREAMS).
-	ErrTooManyStreams = errors.New("h2: the peer's limit of concurrent streams is reached")
+	ErrTooManyStreams = errors.New("h2: peer's concurrent stream limit reached")
 	// ErrOutputBlocked: the output buffer is full because the peer does not read.
 	ErrOutputBlocked = errors.New("h2: the connection's output is blocked")
 	// ErrClosed: the connection has ended; [Conn.Err] says why.
 	ErrClosed = errors.New("h2: the connection is closed")
 	// ErrStreamIDs: all 2^30 stream numbers have been used.
-	ErrStreamIDs = errors.New("h2: the connection has used up its stream numbers")
+	ErrStreamIDs = errors.New("h2: connection has run out of stream IDs")
 )
 
 // ErrNotHTTP2 means that what the peer said first is no frame that HTTP/2 begins with. It mostly speaks another protocol, as HTTP/1.1.

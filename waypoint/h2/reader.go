@@ -180,7 +180,7 @@ func (c *Conn) step(b []byte) (int, error) {
 	if r.wantPreface != "" {
 		n := min(len(b), len(r.wantPreface))
 		if !strings.HasPrefix(r.wantPreface, string(b[:n])) {
-			return 0, connError(message.ProtocolError, "the client's connection preface is not HTTP/2's")
+			return 0, connError(message.ProtocolError, "invalid HTTP/2 client preface")
 		}
 		r.wantPreface = r.wantPreface[n:]
 		return n, nil
@@ -206,7 +206,7 @@ func (c *Conn) step(b []byte) (int, error) {
 	}
 	if h.length > c.largestControl() {
 		// Only DATA streams through; anything else has to fit into the buffer.
-		return 0, connError(message.EnhanceYourCalm, "a frame other than DATA is longer than any head may be")
+		return 0, connError(message.EnhanceYourCalm, "non-DATA frame exceeds the maximum header block size")
 	}
 	if len(b) < frameHeaderLen+h.length {
 		return 0, nil
@@ -238,13 +238,13 @@ func (c *Conn) frame(h frameHeader, p []byte) error {
 	}
 	switch r := &frameRules[h.typ]; {
 	case h.typ == framePushPromise:
-		return connError(message.ProtocolError, "PUSH_PROMISE, which was not allowed")
+		return connError(message.ProtocolError, "received PUSH_PROMISE although push is disabled")
 	case h.streamID == 0 && !r.onConn:
 		return connError(message.ProtocolError, r.name+" on stream 0")
 	case h.streamID != 0 && !r.onStream:
-		return connError(message.ProtocolError, r.name+" on a stream")
+		return connError(message.ProtocolError, r.name+" on a stream other than 0")
 	case len(p) < r.least || len(p) > r.most:
-		return connError(message.FrameSizeError, r.name+" of a wrong length")
+		return connError(message.FrameSizeError, r.name+" frame has an invalid length")
 	default:
 		return r.handle(c, h, p)
 	}
@@ -273,7 +273,7 @@ func (c *Conn) beginData(h frameHeader, p []byte) (int, error) {
 		}
 	}
 	if r.window -= int64(h.length); r.window < 0 {
-		return 0, connError(message.FlowControlError, "the connection's window overflows")
+		return 0, connError(message.FlowControlError, "connection flow-control window exceeded")
 	}
 	r.consumed += int64(h.length)
 	end := h.has(flagEndStream)
@@ -324,13 +324,13 @@ func (c *Conn) admit(s *Stream, frame, data int, end bool) (bool, error) {
 	case ended:
 		return false, c.streamError(s, message.StreamClosed, "DATA after END_STREAM")
 	case c.client && !v.final:
-		return false, c.streamError(s, message.ProtocolError, "DATA before the response's head")
+		return false, c.streamError(s, message.ProtocolError, "DATA before the response headers")
 	case overflow && avail+c.announced(s) < 0:
-		return false, c.streamError(s, message.FlowControlError, "the stream's window overflows")
+		return false, c.streamError(s, message.FlowControlError, "stream flow-control window exceeded")
 	case v.length >= 0 && (v.body > v.length || end && v.body != v.length):
-		return false, c.streamError(s, message.ProtocolError, "the body is not as long as content-length says")
+		return false, c.streamError(s, message.ProtocolError, "body length does not match content-length")
 	case v.bodiless && data > 0:
-		return false, c.streamError(s, message.ProtocolError, "a response to HEAD, 204 or 304 has a body")
+		return false, c.streamError(s, message.ProtocolError, "unexpected body in a 204, 304 or HEAD response")
 	case closed && data > 0:
 		s.Reset(message.NoError) // a tunnel that this side has closed; see tunnel.Close
 		return false, nil

@@ -287,7 +287,7 @@ func (s *Stream) mayWrite(data bool) error {
 		case w.end:
 			return errAfterEnd
 		case data && !w.started:
-			return errors.New("h2: body before head")
+			return errors.New("h2: body written before headers")
 		case data && w.window <= 0:
 			o.passOn()
 			w.waits = true
@@ -450,7 +450,7 @@ func (s *Stream) writeHead(h *message.Head, end bool) (both bool, err error) {
 	defer o.mu.Unlock()
 	defer o.passOn()
 	if s.send.started {
-		return false, errors.New("h2: a second head")
+		return false, errors.New("h2: headers written twice")
 	}
 	if err := s.mayWrite(false); err != nil {
 		return false, err
@@ -458,7 +458,7 @@ func (s *Stream) writeHead(h *message.Head, end bool) (both bool, err error) {
 	s.c.fitWindows()
 	if s.c.client {
 		if h.Upgrade != "" && !o.peerConnect {
-			return false, errors.New("h2: the server does not take extended CONNECT (SETTINGS_ENABLE_CONNECT_PROTOCOL)")
+			return false, errors.New("h2: server does not support extended CONNECT (SETTINGS_ENABLE_CONNECT_PROTOCOL)")
 		}
 		s.isHead = h.Method == "HEAD"
 		s.isConnect = h.Method == "CONNECT" || h.Upgrade != ""
@@ -544,7 +544,7 @@ func (s *Stream) closeWrite(trailer *header.Fields) (both bool, err error) {
 		return false, errAfterEnd
 	}
 	if !w.started {
-		return false, errors.New("h2: end before head")
+		return false, errors.New("h2: stream ended before headers were written")
 	}
 	switch {
 	case trailer != nil && trailer.Len() > 0:

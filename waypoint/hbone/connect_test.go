@@ -50,10 +50,10 @@ func TestAnswersToConnect(t *testing.T) {
 		{name: "granted", statuses: []int{200}, want: "<nil>"},
 		{name: "by any 2xx, after informational answers", statuses: []int{100, 103, 299}, want: "<nil>"},
 		{name: "asked for with POST", post: true, statuses: []int{200}, want: "<nil>"},
-		{name: "refused", statuses: []int{300}, want: "CONNECT answered with status 300"},
-		{name: "granted and closed", statuses: []int{200}, end: true, want: "the tunnel was closed with its 200"},
+		{name: "refused", statuses: []int{300}, want: "CONNECT failed with status 300"},
+		{name: "granted and closed", statuses: []int{200}, end: true, want: "peer accepted CONNECT but closed the tunnel immediately"},
 		{name: "reset", end: true, want: "reset by the peer (code 2)"},
-		{name: "no answer", want: "no answer to CONNECT: context deadline exceeded"},
+		{name: "no answer", want: "no response to CONNECT: context deadline exceeded"},
 	} {
 		for name, ask := range map[string]func(context.Context, *h2.Stream, string, []header.Field, bool) (message.Conn, error){"Connect": Connect, "ConnectTold": ConnectTold} {
 			t.Run(name+"/"+c.name, func(t *testing.T) {

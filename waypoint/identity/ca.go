@@ -101,7 +101,7 @@ func (c *csrSource) call(ctx context.Context, client securityv1.IstioCertificate
 	defer cancel()
 	start := time.Now()
 	slow := time.AfterFunc(caSlow, func() {
-		c.log.Info("the CA has not signed the certificate yet: waiting", "address", c.Address, "at most", caTimeout)
+		c.log.Info("waiting for the CA to sign the certificate", "address", c.Address, "at most", caTimeout)
 	})
 	defer slow.Stop()
 	resp, err := client.CreateCertificate(ctx, req)
@@ -114,7 +114,7 @@ func (c *csrSource) call(ctx context.Context, client securityv1.IstioCertificate
 // splitChain reads the CA's answer: leaf, intermediates…, and as the last element the root bundle.
 func splitChain(chain []string) (*issued, error) {
 	if len(chain) < 2 {
-		return nil, fmt.Errorf("the CA's answer has %d element(s); want the certificate chain and, last, the root", len(chain))
+		return nil, fmt.Errorf("the CA's response has %d certificate(s); expected the certificate chain followed by the root", len(chain))
 	}
 	return &issued{chain: joinPEM(chain[:len(chain)-1]), root: []byte(chain[len(chain)-1])}, nil
 }
@@ -122,7 +122,7 @@ func splitChain(chain []string) (*issued, error) {
 // transport returns TLS towards the CA, verified against the root file, or plaintext on port 15010.
 func (c *csrSource) transport() (credentials.TransportCredentials, error) {
 	if c.port == plaintextPort {
-		c.log.Warn("the CA is asked in plaintext: the token can be read on the way; use port 15012", "address", c.Address)
+		c.log.Warn("connecting to the CA without TLS, which exposes the service account token; use port 15012", "address", c.Address)
 		return insecure.NewCredentials(), nil
 	}
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: cmp.Or(c.ServerName, c.host)}
@@ -151,7 +151,7 @@ func (c *csrSource) rootFile() (string, error) {
 	}
 	path := underRoot(c.root, istiodRootFile)
 	if _, err := os.Stat(path); err != nil {
-		return "", fmt.Errorf("no root certificate to verify the CA with: %s does not exist; mount the ConfigMap istio-ca-root-cert or set CA_ROOT_CA", path)
+		return "", fmt.Errorf("no root certificate to verify the CA: %s does not exist; mount the ConfigMap istio-ca-root-cert or set CA_ROOT_CA", path)
 	}
 	return path, nil
 }

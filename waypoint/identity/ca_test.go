@@ -38,7 +38,7 @@ func TestOddRootIsLeftOut(t *testing.T) {
 			t.Errorf("%d roots, want the one that can be read", len(s.Anchors))
 		}
 	}
-	if text := log.String(); !strings.Contains(text, "left out") || !strings.Contains(text, "negative serial number") {
+	if text := log.String(); !strings.Contains(text, "skipping an invalid root") || !strings.Contains(text, "negative serial number") {
 		t.Errorf("the log does not name the root that is left out:\n%s", text)
 	}
 	if err := store.SetAnchors(odd); err == nil {

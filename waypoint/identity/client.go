@@ -40,7 +40,7 @@ func (s *Store) ClientTLS(ctx *tlsv3.UpstreamTlsContext) (*ClientContext, error)
 		autoHostSNI: ctx.GetAutoHostSni(), verifySNI: ctx.GetAutoSniSanValidation(),
 	}
 	if c.validation == nil && c.verifySNI {
-		return nil, fieldErrorf("auto_sni_san_validation", "needs a validation context with trusted_ca: names without a verified chain prove nothing")
+		return nil, fieldErrorf("auto_sni_san_validation", "requires a validation context with trusted_ca, because names in an unverified certificate cannot be trusted")
 	}
 	return c, nil
 }
@@ -82,7 +82,7 @@ func (c *ClientContext) verify(cs *tls.ConnectionState, sni string, extra []stri
 	}
 	if c.validation == nil {
 		if len(extra) > 0 {
-			return errors.New("auto_san_validation needs a validation context with trusted_ca")
+			return errors.New("auto_san_validation requires a validation context with trusted_ca")
 		}
 		return nil
 	}

@@ -121,7 +121,7 @@ func (s *Store) compileCommon(outer proto.Message, ctx *tlsv3.CommonTlsContext, 
 
 func (c *common) require(path string, sds *tlsv3.SdsSecretConfig) (*entry, error) {
 	if sds.GetName() == "" {
-		return nil, fieldErrorf(path, "is empty; a secret needs a name")
+		return nil, fieldErrorf(path, "must not be empty")
 	}
 	return c.store.lookup(sds.GetName(), true), nil
 }

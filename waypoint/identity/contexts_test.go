@@ -22,7 +22,7 @@ func TestContextsAreKept(t *testing.T) {
 		c := &Contexts{Store: NewStore(StoreOptions{})}
 		client := func(key string) *ClientContext { return must(c.Client(key, upstream(t, `{}`))) }
 		_, err := c.Client("used", upstream(t, `{"auto_sni_san_validation": true}`))
-		wantError(t, err, "needs a validation context")
+		wantError(t, err, "requires a validation context")
 		used, idle := client("used"), client("idle")
 		if used == nil || used == idle {
 			t.Fatal("two keys have not two contexts")
@@ -129,7 +129,7 @@ func TestWhichServersAreBelieved(t *testing.T) {
 		"by its hash":                        {common: pinned},
 		"by another hash":                    {common: `"validation_context": {"verify_certificate_hash": ["` + strings.Repeat("0", 64) + `"]}`, err: "pinned certificate"},
 		"by another key":                     {common: `"validation_context": {"verify_certificate_spki": ["` + strings.Repeat("A", 43) + `="]}`, err: "pinned certificate"},
-		"without a certificate":              {common: trusted, none: true, err: "certificate of peer refused (no certificate): the server sent none"},
+		"without a certificate":              {common: trusted, none: true, err: "certificate of peer rejected (no certificate): the server sent none"},
 		"an empty context demands nothing":   {common: `"validation_context": {}`, none: true},
 		"a suite against the policy":         {common: fips, err: "TLS_CHACHA20_POLY1305_SHA256 is not allowed"},
 		"the SNI is not verified unasked":    {common: trusted, rest: `, "sni": "b.example"`},
@@ -172,7 +172,7 @@ func TestWhichClientsAreBelieved(t *testing.T) {
 		`negotiated ALPN "http/1.1"`:           func(cs *tls.ConnectionState) { cs.NegotiatedProtocol = "http/1.1" },
 		"the client sent none":                 func(cs *tls.ConnectionState) { cs.PeerCertificates = nil },
 		"this one has []":                      func(cs *tls.ConnectionState) { cs.PeerCertificates = ca.certificate(t, leaf{dns: []string{"a"}}) },
-		"certificate of https://a.example refused (identity)": func(cs *tls.ConnectionState) {
+		"certificate of https://a.example rejected (identity)": func(cs *tls.ConnectionState) {
 			cs.PeerCertificates = ca.certificate(t, leaf{uris: []string{"https://a.example"}})
 		},
 	} {

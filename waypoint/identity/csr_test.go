@@ -268,9 +268,9 @@ func TestCSRRefusesBadAnswers(t *testing.T) {
 		answer []string
 		err    string
 	}{
-		{"one element", []string{string(other)}, "has 1 element(s)"},
+		{"one element", []string{string(other)}, "has 1 certificate(s)"},
 		{"another key", []string{string(other), string(ca.ca.pem)}, "private key does not match"},
-		{"no certificate", []string{"x", string(ca.ca.pem)}, "not usable"},
+		{"no certificate", []string{"x", string(ca.ca.pem)}, "invalid response from the CA"},
 	} {
 		ca.set(func() { ca.answer = tc.answer })
 		_, err := src.renew(t.Context(), store)
@@ -278,7 +278,7 @@ func TestCSRRefusesBadAnswers(t *testing.T) {
 	}
 	ca.set(func() { ca.answer, ca.ttl = nil, -time.Second })
 	_, err := src.renew(t.Context(), store)
-	wantError(t, err, "are the clocks in agreement")
+	wantError(t, err, "check for clock skew")
 	if store.Ready(WorkloadCertificate) {
 		t.Error("a bad answer reached the store")
 	}
@@ -391,7 +391,7 @@ func TestRSAKeyAndKinds(t *testing.T) {
 		wantError(t, err, "")
 	}
 	_, err := newCSRSource(withDefaults(SourceConfig{CSR: CSRConfig{Address: "a:1", TrustDomain: "a", Namespace: "b", ServiceAccount: "c", Key: KeyKind{RSABits: 1024}}}))
-	wantError(t, err, "WORKLOAD_RSA_KEY_SIZE is 1024")
+	wantError(t, err, "invalid WORKLOAD_RSA_KEY_SIZE 1024")
 }
 
 func TestSourceSelection(t *testing.T) {
@@ -421,7 +421,7 @@ func TestSourceSelection(t *testing.T) {
 	}
 	c.SDSSocket = "../x"
 	_, err := NewSource(c)
-	wantError(t, err, "bare file name")
+	wantError(t, err, "without a directory")
 
 	// A live SDS socket: the operator gives this workload another identity.
 	c = base(t)

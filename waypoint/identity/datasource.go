@@ -24,7 +24,7 @@ func readFile(root, path string) ([]byte, error) {
 		return nil, fmt.Errorf("%s is not a regular file", path)
 	}
 	if st.Size() > maxSecretFile {
-		return nil, fmt.Errorf("%s has %d bytes; a certificate file may have %d", path, st.Size(), maxSecretFile)
+		return nil, fmt.Errorf("%s is too large: %d bytes, but the limit for a certificate file is %d", path, st.Size(), maxSecretFile)
 	}
 	return os.ReadFile(path)
 }
@@ -54,7 +54,7 @@ func dataSource(root string, ds *corev3.DataSource) ([]byte, error) {
 		}
 		return []byte(v), nil
 	}
-	return nil, errors.New("unknown kind of data source")
+	return nil, errors.New("unknown data source type")
 }
 
 func inline(b []byte) *corev3.DataSource {

@@ -45,7 +45,7 @@ func (s *Store) startFile(e *entry) {
 			if e.current.Load() == nil {
 				e.why.Store(&err)
 			}
-			s.log.Warn("secret could not be read from its files", "secret", e.name, "error", err,
+			s.log.Warn("failed to read a secret from its files", "secret", e.name, "error", err,
 				"kept", e.current.Load() != nil)
 		}
 	}
@@ -60,13 +60,13 @@ func filePaths(name string) ([]string, error) {
 	}
 	if ca, ok := strings.CutPrefix(name, fileRootPrefix); ok {
 		if ca == "" {
-			return nil, errors.New("names no file; want file-root:<ca>")
+			return nil, errors.New("invalid secret name: expected file-root:<ca>")
 		}
 		return []string{ca}, nil
 	}
 	cert, key, ok := strings.Cut(strings.TrimPrefix(name, fileCertPrefix), "~")
 	if !ok || cert == "" || key == "" {
-		return nil, errors.New("names no pair of files; want file-cert:<certificate>~<key>")
+		return nil, errors.New("invalid secret name: expected file-cert:<certificate>~<key>")
 	}
 	return []string{cert, key}, nil
 }
@@ -78,7 +78,7 @@ func (s *Store) loadFile(e *entry, paths []string) error {
 				return s.set(e.name, contentVersion(pem), anchorSecret(e.name, parsablePEM(pem), nil))
 			}
 		}
-		return fmt.Errorf("no CA bundle of the operating system found in %s; the image needs one", strings.Join(paths, ", "))
+		return fmt.Errorf("no system CA bundle found in %s; add one to the image", strings.Join(paths, ", "))
 	}
 	certs, err := readFile(s.root, paths[0])
 	if err != nil {

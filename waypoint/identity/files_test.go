@@ -24,13 +24,13 @@ func TestFileSecretsThatCannotBeRead(t *testing.T) {
 		"file-cert:cert.pem~key.pem":  "",
 		"file-cert:none.pem~key.pem":  "none.pem: no such file",
 		"file-cert:cert.pem~none.pem": "none.pem: no such file",
-		"file-cert:cert.pem~":         "names no pair of files",
-		"file-cert:~key.pem":          "names no pair of files",
-		"file-root:":                  "names no file",
+		"file-cert:cert.pem~":         "invalid secret name: expected file-cert",
+		"file-cert:~key.pem":          "invalid secret name: expected file-cert",
+		"file-root:":                  "invalid secret name: expected file-root",
 		"file-root:none.pem":          "none.pem: no such file",
 		"file-root:folder":            "folder is not a regular file",
 		"file-root:large.pem":         "no PEM certificate",
-		"file-root:too-large.pem":     "has 4194305 bytes; a certificate file may have 4194304",
+		"file-root:too-large.pem":     "4194305 bytes, but the limit for a certificate file is 4194304",
 	} {
 		s.Require(name)
 		wantError(t, s.Err(name), want)
@@ -45,13 +45,13 @@ func TestFileSecretThatBreaks(t *testing.T) {
 		const name = "file-root:ca.pem"
 		s.Require(name)
 		s.Require(name)
-		log.want(t, "could not be read…kept=false")
+		log.want(t, "failed to read a secret…kept=false")
 		writeFile(t, newTestCA(t, "web", nil).pem, s.root, "ca.pem")
 		pass(resyncInterval)
 		log.want(t)
 		writeFile(t, []byte("rubbish"), s.root, "ca.pem")
 		pass(resyncInterval)
-		log.want(t, "could not be read…kept=true")
+		log.want(t, "failed to read a secret…kept=true")
 		wantRoots(t, s, name, "web")
 	})
 }
@@ -103,7 +103,7 @@ func TestMountedFilesThatBreak(t *testing.T) {
 				writeFile(t, c.data, root, fileMountedDir, c.file)
 			}
 			pass(resyncInterval)
-			log.want(t, "the former one stays…"+c.err)
+			log.want(t, "keeping the previous one…"+c.err)
 			wantRoots(t, s, TrustBundle, "mesh")
 			if first == "" || serialOf(s) != first {
 				t.Errorf("%s: the certificate was %q and is %q", c.file, first, serialOf(s))
@@ -197,7 +197,7 @@ func TestFileOfRevocations(t *testing.T) {
 		writeFile(t, []byte("rubbish"), s.root, istiodCRLFile)
 		pass(resyncInterval)
 		inForce("after rubbish")
-		log.want(t, "revocation list not applied…no PEM revocation list")
+		log.want(t, "failed to apply the certificate revocation list…no PEM revocation list")
 		removeFile(t, s.root, istiodCRLFile)
 		pass(resyncInterval)
 		inForce("without the file")

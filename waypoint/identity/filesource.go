@@ -45,7 +45,7 @@ func (f *fileSource) begin(ctx context.Context, store *Store) {
 			return
 		}
 		if err := f.load(store); err != nil {
-			f.log.Error("workload certificate not loaded, the former one stays", "dir", f.dir, "error", err)
+			f.log.Error("failed to load the workload certificate; keeping the previous one", "dir", f.dir, "error", err)
 		}
 	}
 	load()

@@ -50,7 +50,7 @@ func (k KeyKind) generate() (crypto.Signer, error) {
 func (k KeyKind) check() (rsaBits int, err error) {
 	bits := cmp.Or(k.RSABits, 2048)
 	if !k.ECDSA && (bits < 2048 || bits > 8192) {
-		return 0, fmt.Errorf("WORKLOAD_RSA_KEY_SIZE is %d: TLS peers accept 2048 to 8192 bits", bits)
+		return 0, fmt.Errorf("invalid WORKLOAD_RSA_KEY_SIZE %d: must be between 2048 and 8192", bits)
 	}
 	return bits, nil
 }
@@ -72,7 +72,7 @@ func newCSR(kind KeyKind, id *url.URL) (csrPEM, keyPEM []byte, err error) {
 		ExtraExtensions: []pkix.Extension{{Id: subjectAltName, Critical: true, Value: san}},
 	}, key)
 	if err != nil {
-		return nil, nil, fmt.Errorf("making the certificate request: %w", err)
+		return nil, nil, fmt.Errorf("creating the certificate request: %w", err)
 	}
 	// PKCS #8 holds both kinds of key. Istio's PKCS8_KEY option picks another encoding, which nobody
 	// outside this process sees unless OUTPUT_CERTS is on, and all readers of that accept PKCS #8.

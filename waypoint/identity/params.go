@@ -109,7 +109,7 @@ func known[T any](all map[string]T, names []string) (out []T) {
 func (o *parameters) comply(policy tlsv3.TlsParameters_CompliancePolicy) error {
 	const path = paramsPath + ".compliance_policies"
 	if policy != tlsv3.TlsParameters_FIPS_202205 {
-		return fieldErrorf(path, "%v is not supported; FIPS_202205 is", policy)
+		return fieldErrorf(path, "%v is not supported; use FIPS_202205", policy)
 	}
 	o.min = max(o.min, tls.VersionTLS12)
 	o.only = aesGCM
@@ -119,7 +119,7 @@ func (o *parameters) comply(policy tlsv3.TlsParameters_CompliancePolicy) error {
 	o.suites = slices.DeleteFunc(slices.Clone(o.suites), func(id uint16) bool { return !slices.Contains(aesGCM, id) })
 	o.curves = []tls.CurveID{tls.CurveP256, tls.CurveP384}
 	if o.min > o.max {
-		return fieldErrorf(path, "demands TLS 1.2, tls_params allow at most %s", tls.VersionName(o.max))
+		return fieldErrorf(path, "requires TLS 1.2, but tls_params allows at most %s", tls.VersionName(o.max))
 	}
 	return nil
 }

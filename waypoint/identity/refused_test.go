@@ -25,27 +25,27 @@ func TestRefusedClientContexts(t *testing.T) {
 	s := newWorkload(t, ca, waypointID)
 	trusted := `"trusted_ca": {"inline_string": ` + quote(ca.pem) + `}`
 	for _, c := range []struct{ common, err string }{
-		{`"tls_certificate_sds_secret_configs": [{}]`, "tls_certificate_sds_secret_configs[0].name: is empty"},
+		{`"tls_certificate_sds_secret_configs": [{}]`, "tls_certificate_sds_secret_configs[0].name: must not be empty"},
 		{`"tls_certificates": [{"password": {"inline_string": "x"}}]`, "tls_certificates[0].password: encrypted"},
 		{`"tls_certificates": [{"pkcs12": {"inline_string": "x"}}]`, "tls_certificates[0].pkcs12: not supported"},
 		{`"tls_certificates": [{"certificate_chain": {"filename": "none.pem"}}]`, "tls_certificates[0].certificate_chain: "},
 		{`"tls_certificates": [{"certificate_chain": {"inline_string": ` + quote(chain) + `}, "private_key": {"filename": "none.pem"}}]`, "tls_certificates[0].private_key: "},
 		{`"tls_certificates": [{"certificate_chain": {"inline_string": ` + quote(chain) + `}, "private_key": {"inline_string": ` + quote(other) + `}}]`, "private key does not match"},
 		{`"tls_certificates": [{"certificate_chain": {"inline_string": ` + quote(chain) + `}, "private_key": {"inline_string": ` + quote(key) + `}, "private_key_provider": {"provider_name": "cryptomb"}}]`, `provider "cryptomb"`},
-		{`"validation_context_sds_secret_config": {}`, "validation_context_sds_secret_config.name: is empty"},
+		{`"validation_context_sds_secret_config": {}`, "validation_context_sds_secret_config.name: must not be empty"},
 		{`"combined_validation_context": {"default_validation_context": {}}`, "validation_context_sds_secret_config: is missing"},
 		{`"combined_validation_context": {"default_validation_context": {"verify_certificate_hash": ["ab"]}, "validation_context_sds_secret_config": {"name": "x"}}`, "verify_certificate_hash[0]: "},
-		{`"combined_validation_context": {"default_validation_context": {"match_subject_alt_names": [{"exact": "a"}, {}]}, "validation_context_sds_secret_config": {"name": "x"}}`, "default_validation_context.match_subject_alt_names[1]: has no pattern"},
+		{`"combined_validation_context": {"default_validation_context": {"match_subject_alt_names": [{"exact": "a"}, {}]}, "validation_context_sds_secret_config": {"name": "x"}}`, "default_validation_context.match_subject_alt_names[1]: must use exact, prefix"},
 		{`"validation_context": {"trusted_ca": {"filename": "none.pem"}}`, "trusted_ca: "},
 		{`"validation_context": {"trusted_ca": {"inline_string": "none"}}`, "trusted_ca: no PEM certificate"},
 		{`"validation_context": {"verify_certificate_hash": ["zz"]}`, "verify_certificate_hash[0]: "},
 		{`"validation_context": {"verify_certificate_spki": ["YWI="]}`, "verify_certificate_spki[0]: "},
-		{`"validation_context": {"crl": {"inline_string": "x"}}`, "crl: needs trusted_ca"},
+		{`"validation_context": {"crl": {"inline_string": "x"}}`, "crl: requires trusted_ca"},
 		{`"validation_context": {` + trusted + `, "crl": {"inline_string": "x"}}`, "crl: no PEM revocation list"},
 		{`"validation_context": {` + trusted + `, "crl": {"inline_string": "-----BEGIN X509 CRL-----\nAAAA\n-----END X509 CRL-----\n"}}`, "crl: revocation list 0"},
 		{`"validation_context": {` + trusted + `, "crl": {"filename": "none.pem"}}`, "crl: "},
 		{`"validation_context": {` + trusted + `, "match_subject_alt_names": [{"safe_regex": {"regex": "("}}]}`, "match_subject_alt_names[0].safe_regex"},
-		{`"validation_context": {` + trusted + `, "match_typed_subject_alt_names": [{"san_type": "URI", "matcher": {}}]}`, "has no pattern"},
+		{`"validation_context": {` + trusted + `, "match_typed_subject_alt_names": [{"san_type": "URI", "matcher": {}}]}`, "must use exact, prefix"},
 		{`"validation_context": {` + trusted + `, "match_typed_subject_alt_names": [{"matcher": {"exact": "a"}}]}`, "san_type: "},
 	} {
 		got, err := s.ClientTLS(upstream(t, `{"common_tls_context": {`+c.common+`}}`))
@@ -54,7 +54,7 @@ func TestRefusedClientContexts(t *testing.T) {
 		}
 	}
 	_, err := s.ClientTLS(upstream(t, `{"common_tls_context": {}, "auto_sni_san_validation": true}`))
-	wantError(t, err, "auto_sni_san_validation: needs a validation context")
+	wantError(t, err, "auto_sni_san_validation: requires a validation context")
 }
 
 // A secret that comes, and is not what a context needs of it: no connection is made with it.
@@ -70,7 +70,7 @@ func TestSecretsOfTheWrongKind(t *testing.T) {
 		{`"tls_certificate_sds_secret_configs": [{"name": "ROOTCA"}]`, `secret "ROOTCA" is not a certificate`},
 		{`"validation_context_sds_secret_config": {"name": "default"}`, `secret "default" is not a validation context`},
 		{`"validation_context_sds_secret_config": {"name": "names"}`, `secret "names" has no trusted CA`},
-		{`"combined_validation_context": {"default_validation_context": {"match_typed_subject_alt_names": [{"san_type": "URI", "matcher": {"exact": "a"}}]}, "validation_context_sds_secret_config": {"name": "names"}}`, `needs trusted_ca`},
+		{`"combined_validation_context": {"default_validation_context": {"match_typed_subject_alt_names": [{"san_type": "URI", "matcher": {"exact": "a"}}]}, "validation_context_sds_secret_config": {"name": "names"}}`, `requires trusted_ca`},
 	} {
 		context := must(s.ClientTLS(upstream(t, `{"common_tls_context": {`+c.common+`}}`)))
 		wantError(t, context.Ready(), c.err)
@@ -127,7 +127,7 @@ func TestOptionsOfAConnection(t *testing.T) {
 	}
 	chain, key := newTestCA(t, "a", nil).issue(t, leaf{dns: []string{"a.example"}})
 	_, _, _, err := handshake(t, &tls.Config{Certificates: []tls.Certificate{must(tls.X509KeyPair(chain, key))}}, c.Config(ConnectionOptions{VerifyHosts: []string{"a.example"}}))
-	wantError(t, err, "auto_san_validation needs a validation context")
+	wantError(t, err, "auto_san_validation requires a validation context")
 }
 
 // What an SDS server such as SPIRE's agent may send, and that the former secret stays where it cannot be used.
@@ -143,11 +143,11 @@ func TestSecretsOfAnSDSServer(t *testing.T) {
 	}
 	const spiffe = `{"custom_validator_config": {"name": "envoy.tls.cert_validator.spiffe", "typed_config": {"@type": "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.SPIFFECertValidatorConfig", "trust_domains": [`
 	for _, c := range []struct{ context, err string }{
-		{`{}`, "it has no roots"},
+		{`{}`, "it contains no root certificates"},
 		{`{"trusted_ca": {"filename": "none.pem"}}`, "none.pem"},
 		{`{"trusted_ca": {"inline_string": "x"}}`, "no PEM certificate"},
-		{spiffe + `]}}}`, "there is no trust domain"},
-		{spiffe + `{"name": "a.example"}]}}}`, `trust domain "a.example" has no roots`},
+		{spiffe + `]}}}`, "no trust domain is configured"},
+		{spiffe + `{"name": "a.example"}]}}}`, `trust domain "a.example" has no root certificates`},
 		{spiffe + `{"name": "a.example", "trust_bundle": {"filename": "none.pem"}}]}}}`, "trust domain a.example: "},
 		{spiffe + `{"name": "a.example", "trust_bundle": {"inline_string": ` + quote(ca.pem) + `}}, {"name": "b.example", "trust_bundle": {"inline_string": "x"}}]}}}`, `trust domain "b.example": no PEM certificate`},
 		{`{"custom_validator_config": {"name": "mine", "typed_config": {"@type": "type.googleapis.com/google.protobuf.Empty"}}}`, "validator mine: "},
@@ -170,7 +170,7 @@ func TestSecretsOfAnSDSServer(t *testing.T) {
 		wantError(t, setCertificate(s, in), "none.pem")
 	}
 	taken := func(*tlsv3.Secret) error { t.Error("another secret was taken"); return nil }
-	wantError(t, take(&discoveryv3.DiscoveryResponse{Resources: []*anypb.Any{must(anypb.New(&tlsv3.Secret{Name: "other"}))}}, "default", taken), `no secret "default"`)
+	wantError(t, take(&discoveryv3.DiscoveryResponse{Resources: []*anypb.Any{must(anypb.New(&tlsv3.Secret{Name: "other"}))}}, "default", taken), `does not contain secret "default"`)
 	wantError(t, take(&discoveryv3.DiscoveryResponse{Resources: []*anypb.Any{must(anypb.New(&discoveryv3.DiscoveryResponse{}))}}, "default", taken), "mismatched message type")
 }
 
@@ -180,9 +180,9 @@ func TestRefusedRequests(t *testing.T) {
 	for err, change := range map[string]func(*CSRConfig){
 		"":                                 func(*CSRConfig) {},
 		`CA_ADDR "istiod": want host:port`: func(c *CSRConfig) { c.Address = "istiod" },
-		`TRUST_DOMAIN is ""`:               func(c *CSRConfig) { c.TrustDomain = "" },
-		`POD_NAMESPACE is "a/b"`:           func(c *CSRConfig) { c.Namespace = "a/b" },
-		`SERVICE_ACCOUNT is "a\n"`:         func(c *CSRConfig) { c.ServiceAccount = "a\n" },
+		`invalid TRUST_DOMAIN ""`:          func(c *CSRConfig) { c.TrustDomain = "" },
+		`invalid POD_NAMESPACE "a/b"`:      func(c *CSRConfig) { c.Namespace = "a/b" },
+		`invalid SERVICE_ACCOUNT "a\n"`:    func(c *CSRConfig) { c.ServiceAccount = "a\n" },
 		"SECRET_GRACE_PERIOD_RATIO is 1.5": func(c *CSRConfig) { c.GraceRatio = 1.5 },
 		"SECRET_GRACE_PERIOD_RATIO is -1":  func(c *CSRConfig) { c.GraceRatio = -1 },
 		"WORKLOAD_RSA_KEY_SIZE is 9000":    func(c *CSRConfig) { c.Key.RSABits = 9000 },
@@ -208,7 +208,7 @@ func TestWayToTheCA(t *testing.T) {
 		{what: "a root of one's own", config: CSRConfig{Address: "istiod:15012", RootCA: "named.pem"}, mounted: []byte("none"), named: ca.pem, protocol: "tls", server: "istiod"},
 		{what: "the system's roots", config: CSRConfig{Address: "ca.example:443", RootCA: systemRootsValue}, protocol: "tls", server: "ca.example"},
 		{what: "in clear", config: CSRConfig{Address: "istiod:15010"}, protocol: "insecure"},
-		{what: "no root", config: CSRConfig{Address: "istiod:15012"}, err: "no root certificate to verify the CA with"},
+		{what: "no root", config: CSRConfig{Address: "istiod:15012"}, err: "no root certificate to verify the CA"},
 		{what: "a root that is none", config: CSRConfig{Address: "istiod:15012"}, mounted: []byte("none"), err: "no PEM certificate"},
 		{what: "a root that is not there", config: CSRConfig{Address: "istiod:15012", RootCA: "named.pem"}, mounted: ca.pem, err: "named.pem"},
 	} {

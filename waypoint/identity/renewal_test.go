@@ -82,7 +82,7 @@ func TestSlowCA(t *testing.T) {
 		pass(15*time.Second - time.Millisecond)
 		s.log.want(t)
 		pass(time.Millisecond)
-		s.log.want(t, "has not signed the certificate yet…10m0s")
+		s.log.want(t, "waiting for the CA to sign the certificate…10m0s")
 		pass(55 * time.Second)
 		wantError(t, s.store.Err(WorkloadCertificate), "")
 		if n := s.ca.calls(); n != 1 {
@@ -211,13 +211,13 @@ func TestLogOfRequests(t *testing.T) {
 		s.ca.set(func() { s.ca.fail = []error{refused, refused} })
 		keepRunning(t, s.source, s.store)
 		pass(time.Minute)
-		s.log.want(t, "not issued…failures=1…CA localhost:15012: …who are you", "not issued…failures=2",
+		s.log.want(t, "failed to get a workload certificate…failures=1…CA localhost:15012: …who are you", "failed to get a workload certificate…failures=2",
 			fmt.Sprintf("certificate issued…identity=%s serial=%x chain=1", waypointID, statusOf(s.store, WorkloadCertificate).Chain[0].SerialNumber))
 	})
 	simulate(t, func(t *testing.T, s *simulation) {
 		s.ca.set(func() { s.ca.identity = clientID })
 		wantError(t, s.renew(t.Context()), "")
-		s.log.want(t, "another identity…requested="+waypointID+" issued="+clientID, "certificate issued…identity="+clientID)
+		s.log.want(t, "a different identity…requested="+waypointID+" issued="+clientID, "certificate issued…identity="+clientID)
 	})
 	simulate(t, func(t *testing.T, s *simulation) {
 		s.source.port = plaintextPort
@@ -261,13 +261,13 @@ func TestRequestsThatAreNotSent(t *testing.T) {
 		prepare func(*testing.T, *csrSource)
 		err     string
 	}{
-		"no root":  {func(t *testing.T, c *csrSource) { removeFile(t, c.root, istiodRootFile) }, "no root certificate to verify the CA with"},
+		"no root":  {func(t *testing.T, c *csrSource) { removeFile(t, c.root, istiodRootFile) }, "no root certificate to verify the CA"},
 		"no token": {func(t *testing.T, c *csrSource) { removeFile(t, c.root, tokenFile) }, "Unavailable desc = reading the service account token"},
 		"an optional token that cannot be read": {
 			func(_ *testing.T, c *csrSource) { c.TokenOptional, c.tokenPath = true, c.root }, "reading the service account token"},
 		"a named root that is not there": {func(_ *testing.T, c *csrSource) { c.RootCA = "none.pem" }, "none.pem: no such file"},
 		"an address that is none":        {func(_ *testing.T, c *csrSource) { c.Address = "%zz:15012" }, `CA address "%zz:15012"`},
-		"a key that cannot be made":      {func(_ *testing.T, c *csrSource) { c.Key = KeyKind{RSABits: 1024} }, "generating the workload key: WORKLOAD_RSA_KEY_SIZE"},
+		"a key that cannot be made":      {func(_ *testing.T, c *csrSource) { c.Key = KeyKind{RSABits: 1024} }, "generating the workload key: invalid WORKLOAD_RSA_KEY_SIZE"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s *simulation) {
@@ -309,7 +309,7 @@ func TestAnswersWithoutRoots(t *testing.T) {
 	for _, roots := range []string{"rubbish", ""} {
 		simulate(t, func(t *testing.T, s *simulation) {
 			s.ca.set(func() { s.ca.roots = &roots })
-			wantError(t, s.renew(t.Context()), "the CA's answer is not usable: root: ")
+			wantError(t, s.renew(t.Context()), "invalid response from the CA: root: ")
 			if s.store.Ready(WorkloadCertificate) {
 				t.Errorf("with the roots %q the certificate is in use", roots)
 			}
@@ -340,14 +340,14 @@ func TestOutputOfIssuedCertificates(t *testing.T) {
 
 		s.source.outputDir = filepath.Join(s.source.root, tokenFile)
 		wantError(t, s.renew(t.Context()), "")
-		s.log.want(t, "OUTPUT_CERTS not written", "certificate issued")
+		s.log.want(t, "failed to write certificates to OUTPUT_CERTS", "certificate issued")
 	})
 }
 
 // The sizes of RSA keys that peers accept.
 func TestKeySizes(t *testing.T) {
 	for kind, want := range map[KeyKind]string{
-		{RSABits: 2047}: "is 2047", {RSABits: 2048}: "", {RSABits: 8192}: "", {RSABits: 8193}: "is 8193", {ECDSA: true, RSABits: 1024}: "",
+		{RSABits: 2047}: "invalid WORKLOAD_RSA_KEY_SIZE 2047", {RSABits: 2048}: "", {RSABits: 8192}: "", {RSABits: 8193}: "invalid WORKLOAD_RSA_KEY_SIZE 8193", {ECDSA: true, RSABits: 1024}: "",
 	} {
 		_, err := kind.check()
 		wantError(t, err, want)

@@ -80,15 +80,15 @@ func compileSAN(path string, m *matcherv3.StringMatcher, kinds ...tlsv3.SubjectA
 	case *matcherv3.StringMatcher_SafeRegex:
 		expr := p.SafeRegex.GetRegex()
 		if len(expr) > maxRegexSize {
-			return out, fieldErrorf(path+".safe_regex", "has %d bytes, more than %d", len(expr), maxRegexSize)
+			return out, fieldErrorf(path+".safe_regex", "is too long: %d bytes, but the limit is %d", len(expr), maxRegexSize)
 		}
 		re, err := authz.Regex(expr)
 		if err != nil {
-			return out, fieldErrorf(path+".safe_regex", "does not compile: %v", err)
+			return out, fieldErrorf(path+".safe_regex", "invalid regular expression: %v", err)
 		}
 		out.pattern, out.text = re, fmt.Sprintf("regex %q", expr)
 	default:
-		return out, fieldErrorf(path, "has no pattern that is supported (exact, prefix, suffix, contains, safe_regex)")
+		return out, fieldErrorf(path, "must use exact, prefix, suffix, contains or safe_regex")
 	}
 	if m.GetIgnoreCase() {
 		out.pattern = out.pattern.IgnoreCase()

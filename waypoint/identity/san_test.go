@@ -52,9 +52,9 @@ func TestNamesOfACertificate(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		`{"san_type":"OTHER_NAME","matcher":{"exact":"a"}}`: "cannot be matched", `{"san_type":"URI"}`: "no pattern", `{"san_type":"URI","matcher":{"safe_regex":{"regex":"("}}}`: "does not compile",
-		`{"san_type":"URI","matcher":{"safe_regex":{"regex":"a)|(b"}}}`:                                       "does not compile",
-		`{"san_type":"URI","matcher":{"safe_regex":{"regex":"` + strings.Repeat("a", maxRegexSize+1) + `"}}}`: "more than",
+		`{"san_type":"OTHER_NAME","matcher":{"exact":"a"}}`: "cannot be matched", `{"san_type":"URI"}`: "must use exact, prefix", `{"san_type":"URI","matcher":{"safe_regex":{"regex":"("}}}`: "invalid regular expression",
+		`{"san_type":"URI","matcher":{"safe_regex":{"regex":"a)|(b"}}}`:                                       "invalid regular expression",
+		`{"san_type":"URI","matcher":{"safe_regex":{"regex":"` + strings.Repeat("a", maxRegexSize+1) + `"}}}`: "is too long",
 		`{"san_type":"URI","matcher":{"safe_regex":{"regex":"` + strings.Repeat("a", maxRegexSize) + `"}}}`:   "",
 	} {
 		p := &tlsv3.SubjectAltNameMatcher{}

@@ -61,7 +61,7 @@ func (s *sdsSource) Run(ctx context.Context, store *Store) error {
 					failures = 0
 				}
 				wait := backoff(failures, backoffWaiting)
-				s.log.Warn("no secret from the SDS server, trying again", "secret", name, "socket", s.socket, "in", wait.Round(time.Millisecond), "error", explainSDS(err))
+				s.log.Warn("failed to get a secret from the SDS server; retrying", "secret", name, "socket", s.socket, "in", wait.Round(time.Millisecond), "error", explainSDS(err))
 				_ = sleep(ctx, wait) // the loop sees its end
 			}
 		})
@@ -74,7 +74,7 @@ func (s *sdsSource) Run(ctx context.Context, store *Store) error {
 func explainSDS(err error) error {
 	switch grpcstatus.Code(err) {
 	case codes.InvalidArgument, codes.PermissionDenied:
-		return fmt.Errorf("%w (is the workload registered? SPIRE needs a ClusterSPIFFEID or an entry that selects this pod)", err)
+		return fmt.Errorf("%w (check that the workload is registered: SPIRE needs a ClusterSPIFFEID or an entry that selects this pod)", err)
 	}
 	return err
 }
@@ -99,7 +99,7 @@ func (s *sdsSource) follow(ctx context.Context, client secretv3.SecretDiscoveryS
 		}
 		request = &discoveryv3.DiscoveryRequest{TypeUrl: secretType, ResourceNames: []string{name}, ResponseNonce: answer.GetNonce(), VersionInfo: request.GetVersionInfo()}
 		if err := take(answer, name, apply); err != nil {
-			s.log.Error("secret of the SDS server not applied, the former one stays", "secret", name, "error", err)
+			s.log.Error("failed to apply a secret from the SDS server; keeping the previous one", "secret", name, "error", err)
 			request.ErrorDetail = &status.Status{Code: int32(codes.InvalidArgument), Message: err.Error()}
 			continue
 		}
@@ -117,7 +117,7 @@ func take(answer *discoveryv3.DiscoveryResponse, name string, apply func(*tlsv3.
 			return apply(&in)
 		}
 	}
-	return fmt.Errorf("the answer has no secret %q", name)
+	return fmt.Errorf("the response does not contain secret %q", name)
 }
 
 func setCertificate(store *Store, in *tlsv3.Secret) error {
@@ -140,7 +140,7 @@ func setRoots(store *Store, in *tlsv3.Secret) error {
 	if custom == nil {
 		roots, err := dataSource(store.root, v.GetTrustedCa())
 		if err == nil && len(roots) == 0 {
-			err = errors.New("it has no roots")
+			err = errors.New("it contains no root certificates")
 		}
 		if err != nil {
 			return err
@@ -171,7 +171,7 @@ const socketPoll = 100 * time.Millisecond
 func external(c SourceConfig) (socket string, is bool, err error) {
 	name := cmp.Or(c.SDSSocket, defaultSDSSocket)
 	if filepath.Base(name) != name {
-		return "", false, fmt.Errorf("WORKLOAD_IDENTITY_SOCKET_FILE is %q: it must be a bare file name in ./%s", name, sdsSocketDir)
+		return "", false, fmt.Errorf("invalid WORKLOAD_IDENTITY_SOCKET_FILE %q: must be the name of a file in ./%s, without a directory", name, sdsSocketDir)
 	}
 	dir := filepath.Join(c.Root, sdsSocketDir)
 	if socket, err = filepath.Abs(filepath.Join(dir, name)); err != nil {

@@ -53,7 +53,7 @@ func newSecret(root, name, version string, now time.Time, in *tlsv3.Secret) (*se
 			s.Anchors, s.leftOut = v.anchorCerts, v.leftOut
 		}
 	default:
-		err = fieldErrorf("type", "%T is not supported; a certificate or a validation context is", t)
+		err = fieldErrorf("type", "%T is not supported; the secret must be a certificate or a validation context", t)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("secret %q: %w", name, err)
@@ -69,14 +69,14 @@ func newSecret(root, name, version string, now time.Time, in *tlsv3.Secret) (*se
 func parseTLSCertificate(root, path string, c *tlsv3.TlsCertificate) (*tls.Certificate, []*x509.Certificate, error) {
 	if c.GetPrivateKeyProvider() != nil && (!c.GetPrivateKeyProvider().GetFallback() || c.GetPrivateKey() == nil) {
 		return nil, nil, fieldErrorf(path+".private_key_provider",
-			"provider %q is not available; give private_key and set fallback, or remove the provider from ProxyConfig",
+			"provider %q is not available; set private_key and fallback, or remove the provider from ProxyConfig",
 			c.GetPrivateKeyProvider().GetProviderName())
 	}
 	if c.GetPassword() != nil {
 		return nil, nil, fieldErrorf(path+".password", "encrypted private keys are not supported; store the key unencrypted")
 	}
 	if c.GetPkcs12() != nil {
-		return nil, nil, fieldErrorf(path+".pkcs12", "not supported; give certificate_chain and private_key in PEM")
+		return nil, nil, fieldErrorf(path+".pkcs12", "not supported; provide certificate_chain and private_key in PEM format")
 	}
 	chain, err := dataSource(root, c.GetCertificateChain())
 	if err != nil {

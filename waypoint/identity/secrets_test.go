@@ -104,7 +104,7 @@ func TestRemovalOfSecrets(t *testing.T) {
 		wantError(t, s.SetXDS(name, "1", anchorSecret(name, ca.pem, nil)), "")
 	}
 	s.RemoveXDS("back again")
-	log.want(t, `has taken a secret back…secret="back again"`)
+	log.want(t, `istiod removed a secret…secret="back again"`)
 	wantError(t, s.SetXDS("back again", "2", anchorSecret("back again", ca.pem, nil)), "")
 
 	told, _ := subscribe(t, s)
@@ -126,9 +126,9 @@ func TestRefusedSecrets(t *testing.T) {
 	roots := `{"validation_context": {"trusted_ca": {"inline_string": ` + quote(ca.pem) + `}`
 	s := NewStore(StoreOptions{})
 	for _, c := range []struct{ name, text, err string }{
-		{"default", roots + `}}`, "served locally"},
-		{"file-root:a", roots + `}}`, "served locally"},
-		{"file-cert:a~b", roots + `}}`, "served locally"},
+		{"default", roots + `}}`, "reserved for a local secret"},
+		{"file-root:a", roots + `}}`, "reserved for a local secret"},
+		{"file-cert:a~b", roots + `}}`, "reserved for a local secret"},
 		{"a", `{}`, `secret "a": type: <nil> is not supported`},
 		{"a", roots + `, "trust_chain_verification": "ACCEPT_UNTRUSTED"}}`, `secret "a": validation_context.trust_chain_verification: `},
 		{"a", `{"validation_context": {"trusted_ca": {"filename": "none.pem"}}}`, "none.pem: no such file"},
@@ -194,13 +194,13 @@ func TestPartsOfTheTrustBundle(t *testing.T) {
 	wantRoots(t, s, TrustBundle, "a", "b")
 	vouches(a, "spiffe://one/x", "")
 	vouches(b, "spiffe://one/x", "unknown authority")
-	vouches(a, "https://one/x", `no roots for the trust domain of "https://one/x"`)
-	vouches(a, "spiffe://three/x", `no roots for the trust domain of "spiffe://three/x"`)
+	vouches(a, "https://one/x", `no root certificates for the trust domain of "https://one/x"`)
+	vouches(a, "spiffe://three/x", `no root certificates for the trust domain of "spiffe://three/x"`)
 
 	// The same roots for other domains are another bundle.
 	wantError(t, s.SetDomains(map[string][]byte{"three": unended(a), "two": unended(b)}), "")
 	vouches(a, "spiffe://three/x", "")
-	vouches(a, "spiffe://one/x", "no roots for the trust domain")
+	vouches(a, "spiffe://one/x", "no root certificates for the trust domain")
 
 	wantError(t, s.SetAnchors(b.pem), "")
 	wantRoots(t, s, TrustBundle, "b", "extra")

@@ -37,11 +37,11 @@ func (s *Store) ServerTLS(ctx *tlsv3.DownstreamTlsContext) (*ServerContext, erro
 	case len(c.certs) == 0:
 		return nil, fieldErrorf(commonPath+".tls_certificate_sds_secret_configs", "a server needs a certificate")
 	case !ctx.GetRequireClientCertificate().GetValue():
-		return nil, fieldErrorf("require_client_certificate", "must be true where the client's identity is used")
+		return nil, fieldErrorf("require_client_certificate", "must be true, because the client's identity is used")
 	case c.validation == nil:
-		return nil, fieldErrorf("require_client_certificate", "needs a validation context with trusted_ca: an unverified certificate proves no identity")
+		return nil, fieldErrorf("require_client_certificate", "requires a validation context with trusted_ca, because an unverified certificate does not prove an identity")
 	case !slices.Contains(c.alpn, protocol):
-		return nil, fieldErrorf(commonPath+".alpn_protocols", "must contain %q here, has %q", protocol, c.alpn)
+		return nil, fieldErrorf(commonPath+".alpn_protocols", "must contain %q, but is %q", protocol, c.alpn)
 	}
 	c.config = c.params.config(c.alpn)
 	// crypto/tls only collects the client's certificate; verify does what Envoy's validator would.
@@ -64,10 +64,10 @@ func (c *ServerContext) admit(hello *tls.ClientHelloInfo) error {
 		return err
 	}
 	if c.requireSNI && hello.ServerName == "" {
-		return errors.New("client sent no server name, require_sni is set")
+		return errors.New("client sent no SNI, but require_sni is set")
 	}
 	if !slices.Contains(hello.SupportedProtos, protocol) {
-		return fmt.Errorf("client offers ALPN %q, %q is required", hello.SupportedProtos, protocol)
+		return fmt.Errorf("client offered ALPN %q, but %q is required", hello.SupportedProtos, protocol)
 	}
 	return nil
 }
@@ -77,7 +77,7 @@ func (c *ServerContext) verify(cs tls.ConnectionState) error {
 		return err
 	}
 	if cs.NegotiatedProtocol != protocol {
-		return fmt.Errorf("negotiated ALPN %q, %q is required", cs.NegotiatedProtocol, protocol)
+		return fmt.Errorf("negotiated ALPN %q, but %q is required", cs.NegotiatedProtocol, protocol)
 	}
 	if len(cs.PeerCertificates) == 0 {
 		return &VerifyError{Stage: "no certificate", Err: errors.New("the client sent none")}
@@ -92,7 +92,7 @@ func (c *ServerContext) verify(cs tls.ConnectionState) error {
 	}
 	if uris := uriSANs(leaf); len(uris) != 1 || !strings.HasPrefix(uris[0], "spiffe://") {
 		return &VerifyError{Stage: "identity", Peer: identityOf(leaf),
-			Err: fmt.Errorf("a SPIFFE certificate has exactly one URI name, this one has %q", uris)}
+			Err: fmt.Errorf("a SPIFFE certificate must have exactly one URI SAN, but this one has %q", uris)}
 	}
 	return nil
 }

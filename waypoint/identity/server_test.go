@@ -25,10 +25,10 @@ func TestWhoMayConnect(t *testing.T) {
 		"with a certificate of the mesh":    {``, tls.Config{Certificates: shows(ca, clientID), NextProtos: h2}, ""},
 		"without one":                       {``, tls.Config{NextProtos: h2}, "certificate"},
 		"with one of somebody else":         {``, tls.Config{Certificates: shows(other, clientID), NextProtos: h2}, "unknown authority"},
-		"with two identities":               {``, tls.Config{Certificates: shows(ca, clientID, waypointID), NextProtos: h2}, "exactly one URI name"},
+		"with two identities":               {``, tls.Config{Certificates: shows(ca, clientID, waypointID), NextProtos: h2}, "exactly one URI SAN"},
 		"with another URI":                  {``, tls.Config{Certificates: shows(ca, "https://a.example"), NextProtos: h2}, "subject alternative names"},
 		"with another protocol":             {``, tls.Config{Certificates: shows(ca, clientID)}, `"h2" is required`},
-		"without a name, which is required": {`,"require_sni":true`, tls.Config{Certificates: shows(ca, clientID), NextProtos: h2}, "no server name"},
+		"without a name, which is required": {`,"require_sni":true`, tls.Config{Certificates: shows(ca, clientID), NextProtos: h2}, "no SNI"},
 		"with a name, which is required":    {`,"require_sni":true`, tls.Config{Certificates: shows(ca, clientID), NextProtos: h2, ServerName: "a.example"}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -176,7 +176,7 @@ func watchCRL(root string, log *slog.Logger, store *Store) {
 			err = store.SetCRL(pem)
 		}
 		if err != nil {
-			log.Error("revocation list not applied, the former one stays", "file", path, "error", err)
+			log.Error("failed to apply the certificate revocation list; keeping the previous one", "file", path, "error", err)
 		}
 	}
 	load()

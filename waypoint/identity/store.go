@@ -108,7 +108,7 @@ func (e *entry) load() (*secret, error) {
 	case p != nil:
 		why = *p
 	case strings.HasPrefix(e.name, "invalid://"):
-		why = errors.New("the control plane could not resolve the reference behind it; see the status of the BackendTLSPolicy or DestinationRule")
+		why = errors.New("istiod could not resolve the secret reference; check the status of the BackendTLSPolicy or DestinationRule")
 	}
 	return nil, fmt.Errorf("secret %q is not ready: %w", e.name, why)
 }
@@ -146,7 +146,7 @@ func isLocal(name string) bool {
 // `ROOTCA` must not replace the mesh's roots.
 func (s *Store) SetXDS(name, version string, sec *tlsv3.Secret) error {
 	if isLocal(name) {
-		return fmt.Errorf("secret %q: this name is served locally and cannot be set over xDS", name)
+		return fmt.Errorf("secret %q: this name is reserved for a local secret and cannot be set over xDS", name)
 	}
 	return s.set(name, version, sec)
 }
@@ -170,7 +170,7 @@ func (s *Store) RemoveXDS(name string) {
 	gone := errors.New("removed by the control plane")
 	e.why.Store(&gone)
 	if e.current.Load() != nil {
-		s.log.Warn("istiod has taken a secret back: the last version stays in use as long as the configuration names it", "secret", name)
+		s.log.Warn("istiod removed a secret that the configuration still refers to; keeping its last version", "secret", name)
 	}
 }
 
@@ -187,7 +187,7 @@ func (s *Store) Retain(names []string) {
 // changed tells of a new version, without locks held.
 func (s *Store) changed(sec *secret) {
 	for _, c := range sec.leftOut {
-		s.log.Warn("a root certificate cannot be read and is left out: peers that only it vouches for are refused", "secret", sec.Name, "reason", c)
+		s.log.Warn("skipping an invalid root certificate; peers that depend on it will be rejected", "secret", sec.Name, "reason", c)
 	}
 	s.notify(sec.Name)
 }

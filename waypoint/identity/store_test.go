@@ -45,7 +45,7 @@ func TestXDSSecrets(t *testing.T) {
 	if !s.Ready("kubernetes://ns/cred") {
 		t.Error("a refused update took the good version away")
 	}
-	wantError(t, s.SetXDS(TrustBundle, "v1", anchorSecret(TrustBundle, ca.pem, nil)), "served locally")
+	wantError(t, s.SetXDS(TrustBundle, "v1", anchorSecret(TrustBundle, ca.pem, nil)), "reserved for a local secret")
 	wantError(t, s.SetXDS("x", "v1", &tlsv3.Secret{Type: &tlsv3.Secret_GenericSecret{GenericSecret: &tlsv3.GenericSecret{}}}), "generic_secret")
 
 	text := protojson.Format(s.Secrets()[1].Secret)
@@ -59,7 +59,7 @@ func TestXDSSecrets(t *testing.T) {
 	if got := strings.Join(rows, ", "); got != "invalid://backend uninitialized, kubernetes://ns/cred v1" {
 		t.Error(got)
 	}
-	wantError(t, s.Err("invalid://backend"), "could not resolve the reference")
+	wantError(t, s.Err("invalid://backend"), "could not resolve the secret reference")
 
 	// What istiod takes back stays in use while the configuration names it.
 	s.RemoveXDS("kubernetes://ns/cred")
@@ -142,7 +142,7 @@ func TestFileSecretsReload(t *testing.T) {
 	writeFile(t, ca.pem, dir, "tls/ca.pem")
 	eventually(t, "root appears", func() bool { return s.Ready("file-root:tls/ca.pem") })
 	s.Require("file-cert:only")
-	wantError(t, s.Err("file-cert:only"), "names no pair of files")
+	wantError(t, s.Err("file-cert:only"), "invalid secret name: expected file-cert")
 }
 
 func TestSystemRoots(t *testing.T) {

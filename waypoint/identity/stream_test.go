@@ -63,7 +63,7 @@ func (a *fickleAgent) StreamSecrets(stream secretv3.SecretDiscoveryService_Strea
 // An SDS server is asked again within two seconds, and sooner after it has sent a secret. The log has each failure, but not the source's own end.
 func TestPausesBetweenStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const unregistered = "trying again…is the workload registered?"
+		const unregistered = "retrying…check that the workload is registered"
 		steps := []struct {
 			end   codes.Code
 			pause span
@@ -152,7 +152,7 @@ func (s *scriptedStream) Recv() (*discoveryv3.DiscoveryResponse, error) {
 func TestDialogueWithAnSDSServer(t *testing.T) {
 	type answers = []*discoveryv3.DiscoveryResponse
 	good, bad := answerWith("1", &tlsv3.Secret{Name: "a"}), answerWith("2", &tlsv3.Secret{Name: "b"})
-	const ask, confirm, refuse, gone = "//OK/", "1/n1/OK/", `/n2/InvalidArgument/the answer has no secret "a"`, "the server has gone"
+	const ask, confirm, refuse, gone = "//OK/", "1/n1/OK/", `/n2/InvalidArgument/the response does not contain secret "a"`, "the server has gone"
 	for name, c := range map[string]struct {
 		stream scriptedStream
 		sent   []string // version/nonce/code/reason
@@ -173,7 +173,7 @@ func TestDialogueWithAnSDSServer(t *testing.T) {
 			if got != c.got || !slices.Equal(c.stream.sent, c.sent) {
 				t.Errorf("got a secret: %t, sent %q; want %t, %q", got, c.stream.sent, c.got, c.sent)
 			}
-			if said, refused := strings.Contains(log.String(), "not applied"), strings.Contains(fmt.Sprint(c.sent), refuse); said != refused {
+			if said, refused := strings.Contains(log.String(), "failed to apply"), strings.Contains(fmt.Sprint(c.sent), refuse); said != refused {
 				t.Errorf("the log has %q", log.String())
 			}
 		})

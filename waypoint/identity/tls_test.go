@@ -33,16 +33,16 @@ func TestHBONEServerDecidesByCertificate(t *testing.T) {
 		{name: "good", ca: ca, leaf: leaf{uris: []string{clientID}}},
 		{name: "no extended key usage serves all roles", ca: ca, leaf: leaf{uris: []string{clientID}, usages: []x509.ExtKeyUsage{}}},
 		{name: "wrong trust domain", ca: ca, leaf: leaf{uris: []string{"spiffe://evil.local/ns/app/sa/client"}},
-			err: `certificate of spiffe://evil.local/ns/app/sa/client refused (subject alternative names)`},
+			err: `certificate of spiffe://evil.local/ns/app/sa/client rejected (subject alternative names)`},
 		{name: "trust domain as a prefix only", ca: ca, leaf: leaf{uris: []string{"spiffe://cluster.local.evil/ns/app/sa/client"}}, err: "subject alternative names"},
 		{name: "DNS name instead of URI", ca: ca, leaf: leaf{dns: []string{"spiffe.cluster.local"}}, err: "subject alternative names"},
 		{name: "unknown root", ca: other, leaf: leaf{uris: []string{clientID}}, err: "signed by unknown authority"},
 		{name: "expired", ca: ca, leaf: leaf{uris: []string{clientID}, notBefore: time.Now().Add(-time.Hour), notAfter: time.Now().Add(-time.Second)}, err: "expired"},
 		{name: "not yet valid", ca: ca, leaf: leaf{uris: []string{clientID}, notBefore: time.Now().Add(time.Hour), notAfter: time.Now().Add(2 * time.Hour)}, err: "not yet valid"},
 		{name: "server-only certificate", ca: ca, leaf: leaf{uris: []string{clientID}, usages: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}, err: "incompatible key usage"},
-		{name: "two identities", ca: ca, leaf: leaf{uris: []string{clientID, "spiffe://cluster.local/ns/app/sa/admin"}}, err: "exactly one URI name"},
+		{name: "two identities", ca: ca, leaf: leaf{uris: []string{clientID, "spiffe://cluster.local/ns/app/sa/admin"}}, err: "exactly one URI SAN"},
 		{name: "no certificate", ca: ca, leaf: leaf{uris: []string{clientID}}, cfg: func(c *tls.Config) { c.Certificates = nil }, err: "client didn't provide a certificate"},
-		{name: "no ALPN", ca: ca, leaf: leaf{uris: []string{clientID}}, cfg: func(c *tls.Config) { c.NextProtos = nil }, err: `client offers ALPN [], "h2" is required`},
+		{name: "no ALPN", ca: ca, leaf: leaf{uris: []string{clientID}}, cfg: func(c *tls.Config) { c.NextProtos = nil }, err: `client offered ALPN [], but "h2" is required`},
 		{name: "http/1.1 only", ca: ca, leaf: leaf{uris: []string{clientID}}, cfg: func(c *tls.Config) { c.NextProtos = []string{"http/1.1"} }, err: `"h2" is required`},
 		{name: "TLS 1.2", ca: ca, leaf: leaf{uris: []string{clientID}}, cfg: func(c *tls.Config) { c.MaxVersion = tls.VersionTLS12 }, err: "unsupported version"},
 	} {
@@ -251,7 +251,7 @@ func TestRevocation(t *testing.T) {
 		{"nobody revoked", lists(root.crl(t), inter.crl(t)), ""},
 		{"leaf revoked", lists(root.crl(t), inter.crl(t, serial)), "was revoked"},
 		{"intermediate revoked", lists(root.crl(t, inter.cert.SerialNumber), inter.crl(t)), "was revoked"},
-		{"issuer without a list", root.crl(t), "no revocation list of issuer"},
+		{"issuer without a list", root.crl(t), "no revocation list for issuer"},
 		{"somebody else revoked", lists(root.crl(t), inter.crl(t, big.NewInt(1<<40))), ""},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -268,16 +268,16 @@ func TestRevocation(t *testing.T) {
 func TestRefusedContexts(t *testing.T) {
 	s := newWorkload(t, newTestCA(t, "mesh", nil), waypointID)
 	for _, tc := range []struct{ name, text, err string }{
-		{"no validation", `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}]}, "require_client_certificate": true}`, "require_client_certificate: needs a validation context"},
+		{"no validation", `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}]}, "require_client_certificate": true}`, "require_client_certificate: requires a validation context"},
 		{"no certificate", `{"common_tls_context": {}}`, "a server needs a certificate"},
 		{"untrusted chains", `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}], "validation_context": {"trust_chain_verification": "ACCEPT_UNTRUSTED"}}}`,
 			"common_tls_context.validation_context.trust_chain_verification: only VERIFY_TRUST_CHAIN"},
 		{"names without CA", `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}], "validation_context": {"match_typed_subject_alt_names": [{"san_type": "URI", "matcher": {"exact": "a"}}]}}}`,
-			"needs trusted_ca"},
+			"requires trusted_ca"},
 		{"bad regex in the default context", `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}], "combined_validation_context": {"default_validation_context": {"match_typed_subject_alt_names": [{"san_type": "URI", "matcher": {"safe_regex": {"regex": "("}}}]}, "validation_context_sds_secret_config": {"name": "ROOTCA"}}}}`,
 			"combined_validation_context.default_validation_context.match_typed_subject_alt_names[0].matcher.safe_regex"},
 		{"custom handshaker", `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}], "custom_handshaker": {"name": "x"}}}`, "custom_handshaker"},
-		{"provider instance", `{"common_tls_context": {"tls_certificate_provider_instance": {"instance_name": "x"}}}`, "tls_certificate_provider_instance: not known here"},
+		{"provider instance", `{"common_tls_context": {"tls_certificate_provider_instance": {"instance_name": "x"}}}`, "tls_certificate_provider_instance: this field is not supported"},
 		{"versions", `{"common_tls_context": {"tls_params": {"tls_minimum_protocol_version": "TLSv1_3", "tls_maximum_protocol_version": "TLSv1_2"}, "tls_certificate_sds_secret_configs": [{"name": "default"}]}}`, "above the maximum"},
 		{"private key provider", `{"common_tls_context": {"tls_certificates": [{"private_key_provider": {"provider_name": "cryptomb"}}]}}`, `provider "cryptomb" is not available`},
 	} {

@@ -45,14 +45,14 @@ func (s *Store) SetAnchors(pem []byte) error {
 // anchors are left out, since they are for no domain.
 func (s *Store) SetDomains(roots map[string][]byte) error {
 	if len(roots) == 0 {
-		return errors.New("there is no trust domain")
+		return errors.New("no trust domain is configured")
 	}
 	var all []byte
 	var named [][]byte
 	pools := domains{}
 	for _, name := range slices.Sorted(maps.Keys(roots)) {
 		if len(bytes.TrimSpace(roots[name])) == 0 {
-			return fmt.Errorf("trust domain %q has no roots", name)
+			return fmt.Errorf("trust domain %q has no root certificates", name)
 		}
 		certs, _, err := parseRoots(roots[name])
 		if err != nil {

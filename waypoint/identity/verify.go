@@ -30,7 +30,7 @@ type VerifyError struct {
 }
 
 func (e *VerifyError) Error() string {
-	return fmt.Sprintf("certificate of %s refused (%s): %v", cmp.Or(e.Peer, "peer"), e.Stage, e.Err)
+	return fmt.Sprintf("certificate of %s rejected (%s): %v", cmp.Or(e.Peer, "peer"), e.Stage, e.Err)
 }
 
 func (e *VerifyError) Unwrap() error { return e.Err }
@@ -64,7 +64,7 @@ func newVerifier(root, path string, ctx *tlsv3.CertificateValidationContext) (*v
 	}
 	if len(v.sans) > 0 && v.anchors == nil {
 		// Envoy refuses this too: names on a certificate that anybody may have made prove nothing.
-		return nil, fieldErrorf(path+".match_typed_subject_alt_names", "needs trusted_ca: names without a verified chain prove nothing")
+		return nil, fieldErrorf(path+".match_typed_subject_alt_names", "requires trusted_ca, because names in an unverified certificate cannot be trusted")
 	}
 	if d := ctx.GetMaxVerifyDepth(); d != nil {
 		v.maxDepth = int(d.GetValue())
@@ -73,7 +73,7 @@ func newVerifier(root, path string, ctx *tlsv3.CertificateValidationContext) (*v
 		return nil, fieldErrorf(path+".crl", "%v", err)
 	} else if crl != nil {
 		if v.anchors == nil {
-			return nil, fieldErrorf(path+".crl", "needs trusted_ca")
+			return nil, fieldErrorf(path+".crl", "requires trusted_ca")
 		}
 		if v.crls, err = parseCRLs(crl); err != nil {
 			return nil, fieldErrorf(path+".crl", "%v", err)
@@ -165,7 +165,7 @@ func (v *verifier) check(chain []*x509.Certificate, usage x509.ExtKeyUsage, now 
 	}
 	if len(v.hashes)+len(v.spkis) > 0 &&
 		!slices.Contains(v.hashes, sha256.Sum256(leaf.Raw)) && !slices.Contains(v.spkis, sha256.Sum256(leaf.RawSubjectPublicKeyInfo)) {
-		return fail("pinned certificate", fmt.Errorf("neither its hash nor its key is listed"))
+		return fail("pinned certificate", fmt.Errorf("neither the certificate's hash nor its public key is pinned"))
 	}
 	if len(hosts) == 0 && len(v.sans) > 0 && !slices.ContainsFunc(v.sans, func(m sanMatcher) bool { return m.matches(leaf) }) {
 		return fail(NamesStage, fmt.Errorf("none of %s matches %s", names(leaf), v.wanted()))
@@ -197,7 +197,7 @@ func (v *verifier) findPath(chain []*x509.Certificate, usage x509.ExtKeyUsage, n
 	roots := v.anchors
 	if v.domains != nil {
 		if roots = v.domains.of(chain[0]); roots == nil {
-			return nil, fmt.Errorf("there are no roots for the trust domain of %q", identityOf(chain[0]))
+			return nil, fmt.Errorf("no root certificates for the trust domain of %q", identityOf(chain[0]))
 		}
 	}
 	found, err := chain[0].Verify(x509.VerifyOptions{
@@ -243,7 +243,7 @@ func (v *verifier) checkPath(path []*x509.Certificate, now time.Time) error {
 
 func (v *verifier) checkRevoked(c, issuer *x509.Certificate, now time.Time) error {
 	checked := false
-	err := fmt.Errorf("no revocation list of issuer %q", issuer.Subject)
+	err := fmt.Errorf("no revocation list for issuer %q", issuer.Subject)
 	for _, l := range v.crls {
 		if !bytes.Equal(l.RawIssuer, issuer.RawSubject) {
 			continue
@@ -253,7 +253,7 @@ func (v *verifier) checkRevoked(c, issuer *x509.Certificate, now time.Time) erro
 			continue
 		}
 		if now.Before(l.ThisUpdate) || !l.NextUpdate.IsZero() && now.After(l.NextUpdate) {
-			err = fmt.Errorf("revocation list of %q is valid from %s to %s only", issuer.Subject,
+			err = fmt.Errorf("revocation list of %q is only valid from %s to %s", issuer.Subject,
 				l.ThisUpdate.Format(time.RFC3339), l.NextUpdate.Format(time.RFC3339))
 			continue
 		}

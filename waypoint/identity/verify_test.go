@@ -56,7 +56,7 @@ func TestVerifierLimits(t *testing.T) {
 		}, err: "pinned certificate"},
 		{name: "the system's roots", ctx: func(c *tlsv3.CertificateValidationContext) {
 			c.TrustedCa, c.SystemRootCerts = nil, &tlsv3.CertificateValidationContext_SystemRootCerts{}
-		}, err: "refused (chain)"},
+		}, err: "rejected (chain)"},
 		{name: "root revoked by itself", ctx: func(c *tlsv3.CertificateValidationContext) {
 			c.Crl = inline(append(root.crl(t, root.cert.SerialNumber), inter.crl(t)...))
 		}, err: "was revoked"},
@@ -75,7 +75,7 @@ func TestVerifierLimits(t *testing.T) {
 		}},
 		{name: "list out of date", after: 90 * time.Minute, ctx: func(c *tlsv3.CertificateValidationContext) {
 			c.Crl = inline(append(root.crl(t), inter.crl(t)...))
-		}, err: "is valid from"},
+		}, err: "is only valid from"},
 		{name: "list signed by another", ctx: func(c *tlsv3.CertificateValidationContext) {
 			c.Crl = inline(append(root.crl(t), newTestCA(t, "intermediate", root).crl(t)...))
 		}, err: "revocation list of"},

@@ -48,7 +48,7 @@ func (w *fileWatcher) watch(paths []string, fn func()) {
 		w.started = true
 		var err error
 		if w.inotify, err = fsnotify.NewWatcher(); err != nil {
-			w.log.Warn("file changes are found by polling only", "interval", resyncInterval, "error", err)
+			w.log.Warn("cannot watch files for changes; falling back to polling", "interval", resyncInterval, "error", err)
 		}
 		go w.run(w.inotify)
 	}
@@ -92,7 +92,7 @@ func (w *fileWatcher) run(inotify *fsnotify.Watcher) {
 				errs = nil
 				continue
 			}
-			w.log.Warn("watching files", "error", err)
+			w.log.Warn("error while watching files", "error", err)
 			quiet.Reset(w.debounce)
 		case <-quiet.C:
 			w.callAll()

@@ -105,7 +105,7 @@ func (g *GC) release() {
 		g.took = time.Since(began)
 		g.mu.Unlock()
 		if err := releaseBinary(); err != nil {
-			g.Log.Info("the binary's pages stay resident, which costs some 30 MB of memory and nothing else", "error", err)
+			g.Log.Info("could not release the binary's unused pages; memory usage will be about 30 MB higher", "error", err)
 		}
 	})
 }

@@ -183,7 +183,7 @@ type ResetError struct {
 }
 
 func (e *ResetError) Error() string {
-	who := "reset by this side"
+	who := "reset locally"
 	switch {
 	case e.Lost:
 		who = "connection lost"
@@ -218,12 +218,12 @@ func HeadTooLong(codec string, most int) *Malformed {
 	if most%1024 == 0 {
 		size = strconv.Itoa(most/1024) + " KiB"
 	}
-	return &Malformed{431, codec + ".headers_too_large", "the head is longer than " + size}
+	return &Malformed{431, codec + ".headers_too_large", "the headers exceed " + size}
 }
 
 // TooManyFields refuses a head, or trailers, of more fields than a codec takes.
 func TooManyFields(codec string, most int) *Malformed {
-	return &Malformed{431, codec + ".too_many_headers", "the head has more than " + strconv.Itoa(most) + " fields"}
+	return &Malformed{431, codec + ".too_many_headers", "the message has more than " + strconv.Itoa(most) + " headers"}
 }
 
 // AsMalformed returns the *Malformed in err's chain, or nil.

@@ -56,19 +56,19 @@ func (c *WorkloadCertificate) now() (v *validity, why error) {
 // EndsSoon returns an error when clients are about to refuse the certificate.
 func (c *WorkloadCertificate) EndsSoon() error {
 	if v, _ := c.now(); v != nil && time.Now().After(v.leaving()) {
-		return fmt.Errorf("the workload certificate ends at %s, and no new one has come", v.to.Format(time.RFC3339))
+		return fmt.Errorf("the workload certificate expires at %s and has not been renewed", v.to.Format(time.RFC3339))
 	}
 	return nil
 }
 
 // Problems implements [Source].
 func (c *WorkloadCertificate) Problems() []Problem {
-	p := Problem{Kind: Certificate, Serves: Everything, LookAt: "istiod signs certificates, unless MeshConfig names another CA: what does its log say of this pod?"}
+	p := Problem{Kind: Certificate, Serves: Everything, LookAt: "Check the logs of istiod, or of the CA set in MeshConfig, for errors about this pod."}
 	v, why := c.now()
 	now := time.Now()
 	if v == nil {
 		p.Due = c.Started.Add(settling)
-		p.Reason, p.Serves, p.Since = "no workload certificate has come, and without one no client can connect", Nobody, c.Started
+		p.Reason, p.Serves, p.Since = "no workload certificate has been issued, so clients cannot connect", Nobody, c.Started
 		if why != nil {
 			p.Error = why.Error()
 		}
@@ -77,11 +77,11 @@ func (c *WorkloadCertificate) Problems() []Problem {
 	ends := v.to.Format(time.RFC3339)
 	switch begin := v.to.Add(-v.life() / firstWarning); {
 	case now.After(v.to):
-		p.Reason, p.Serves, p.Since = "the workload certificate has ended at "+ends+", and no new one has come; clients refuse it", Nobody, v.to
+		p.Reason, p.Serves, p.Since = "the workload certificate expired at "+ends+" and has not been renewed; clients reject it", Nobody, v.to
 	case now.After(v.leaving()):
-		p.Reason, p.Serves, p.Since = "the workload certificate is not renewed and ends at "+ends+"; the pod is not ready any more", Nobody, v.leaving()
+		p.Reason, p.Serves, p.Since = "the workload certificate has not been renewed and expires at "+ends+"; the pod is no longer ready", Nobody, v.leaving()
 	default:
-		p.Reason, p.Since, p.Due = "the workload certificate is not renewed; clients will refuse it when it ends at "+ends, begin, begin
+		p.Reason, p.Since, p.Due = "the workload certificate has not been renewed; clients will reject it after it expires at "+ends, begin, begin
 	}
 	return []Problem{p}
 }
@@ -133,8 +133,8 @@ func (h *Handshakes) Failed(remote net.Addr, err error) {
 func (h *Handshakes) Problems() []Problem {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return append(h.theirs.problem("the certificates of clients are refused, and so are their connections"),
-		h.ours.problem("clients refuse the certificate of this waypoint")...)
+	return append(h.theirs.problem("the waypoint rejects the certificates of clients, so they cannot connect"),
+		h.ours.problem("clients reject the waypoint's certificate")...)
 }
 
 func (r *refused) problem(reason string) []Problem {
@@ -143,6 +143,6 @@ func (r *refused) problem(reason string) []Problem {
 	}
 	return []Problem{{
 		Kind: Clients, Reason: reason, Error: r.err.Error(), Affects: "client " + r.from, Serves: Nobody, Since: r.since,
-		LookAt: "the mesh's root certificate: have the ztunnel of that client and this pod the same one? Who has an older one has to be restarted (" + strconv.Itoa(r.times) + " connections so far)",
+		LookAt: "Check that the client's ztunnel and this pod have the same root certificate, and restart the one with the older root (" + strconv.Itoa(r.times) + " connections have failed so far).",
 	}}
 }

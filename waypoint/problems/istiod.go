@@ -23,8 +23,8 @@ func OfIstiod(client *xdsclient.Client, started time.Time, serving func() bool) 
 			serves = LastGood
 		}
 		return []Problem{{
-			Kind: Istiod, Reason: "istiod does not answer: changes of policies, routes and endpoints do not arrive", Error: st.LastError, Serves: serves, Since: since, Due: since.Add(settling),
-			LookAt: "does istiod run, and does its log name this pod? Can the pod reach Service istiod, port 15012?",
+			Kind: Istiod, Reason: "istiod is unreachable, so changes to policies, routes and endpoints are not applied", Error: st.LastError, Serves: serves, Since: since, Due: since.Add(settling),
+			LookAt: "Check that istiod is running, that this pod can reach Service istiod on port 15012, and istiod's logs for errors about this pod.",
 		}}
 	}
 }

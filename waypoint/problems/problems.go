@@ -35,14 +35,14 @@ const (
 var Kinds = []Kind{Istiod, Certificate, Clients, Service, Port, Refused, Behind, Inexact}
 
 var messages = map[Kind]string{
-	Istiod:      "istiod does not answer",
-	Certificate: "there is trouble with the workload certificate",
-	Clients:     "connections fail over certificates",
-	Service:     "a service that decides about requests gives no answer",
-	Port:        "a port is not open",
-	Refused:     "a part of the configuration serves nobody",
-	Behind:      "configuration cannot be honoured; the last good version stays in force",
-	Inexact:     "configuration is not honoured to the letter",
+	Istiod:      "istiod is unreachable",
+	Certificate: "workload certificate is missing or has not been renewed",
+	Clients:     "connections are failing certificate verification",
+	Service:     "an external service that filters depend on is unavailable",
+	Port:        "failed to open a listener port",
+	Refused:     "invalid or unsupported configuration; the affected requests fail closed",
+	Behind:      "invalid or unsupported configuration; keeping the last valid version",
+	Inexact:     "some configuration is not fully supported",
 }
 
 // Serves is what clients get meanwhile.
@@ -162,7 +162,7 @@ func (l *List) tell(all []Problem) {
 	for id := range l.told {
 		if !last[id.kind] {
 			last[id.kind] = true // once
-			l.log.Info("over: "+messages[id.kind], "problem", string(id.kind))
+			l.log.Info("resolved: "+messages[id.kind], "problem", string(id.kind))
 		}
 	}
 	l.told = map[problem]bool{}

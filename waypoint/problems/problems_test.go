@@ -31,18 +31,18 @@ func TestList(t *testing.T) {
 		}
 		said(0)
 		now = []Problem{{Kind: Refused, Reason: "no such filter", Affects: "a", Serves: Nobody}, {Kind: Refused, Reason: "no such filter", Affects: "b", Serves: Nobody}}
-		said(1, "serves nobody", `why="no such filter"`, "parts=2")
+		said(1, "fail closed", `why="no such filter"`, "parts=2")
 		began := time.Now()
 		time.Sleep(time.Minute)
 		now = append(now, Problem{Kind: Istiod, Reason: "away", Serves: LastGood})
-		said(1, "istiod does not answer")
+		said(1, "istiod is unreachable")
 		if all := l.Now(); len(all) != 3 || !all[0].Since.Equal(began) || !all[2].Since.Equal(began.Add(time.Minute)) {
 			t.Errorf("%+v", all)
 		}
 		now = now[1:2]
-		said(1, "over: istiod does not answer")
+		said(1, "resolved: istiod is unreachable")
 		now = nil
-		said(1, "over: a part of the configuration serves nobody")
+		said(1, "resolved: invalid or unsupported configuration; the affected requests fail closed")
 		said(0)
 	})
 }

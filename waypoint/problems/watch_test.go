@@ -51,7 +51,7 @@ func TestWatch(t *testing.T) {
 		after(afterRing, 1, "why=down")
 		after(10*time.Second, 10, "")
 		set()
-		after(time.Hour, 1, "over: a service")
+		after(time.Hour, 1, "resolved: an external service")
 
 		for range 1000 { // pushes without a pause
 			bell.Ring()

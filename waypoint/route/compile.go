@@ -82,7 +82,7 @@ func (c *compiler) spare(path string, err error) error {
 	if !errors.Is(err, errUnsupported) {
 		return err
 	}
-	c.note(path, err.Error()+"; requests for it are refused")
+	c.note(path, err.Error()+"; matching requests are rejected")
 	c.refuse(at(path, err))
 	return nil
 }
@@ -150,7 +150,7 @@ func (c *compiler) virtualHost(v *routev3.VirtualHost, path string, cfg *Config)
 	host := &VirtualHost{Name: v.GetName(), Metadata: v.GetMetadata(), Config: cfg,
 		AttemptCount: v.GetIncludeRequestAttemptCount(), AttemptCountInResponse: v.GetIncludeAttemptCountInResponse(), TimeoutRetry: v.GetIncludeIsTimeoutRetryHeader()}
 	if len(v.GetDomains()) == 0 {
-		return nil, errors.New("domains: there must be one at least")
+		return nil, errors.New("domains: must not be empty")
 	}
 	for _, d := range v.GetDomains() {
 		if err := cfg.hosts.add(d, host); err != nil {
@@ -226,7 +226,7 @@ func (c *compiler) route(r *routev3.Route, path string, v *routev3.VirtualHost, 
 		out.Direct, err = direct(action.DirectResponse)
 		err = at("direct_response", err)
 	default: // as a rule the audit has refused it
-		c.refused = cmp.Or(c.refused, errors.New(path+": has no action that is known here"))
+		c.refused = cmp.Or(c.refused, errors.New(path+": the route has no supported action"))
 	}
 	out.Refused = c.refused
 	return out, err
@@ -235,7 +235,7 @@ func (c *compiler) route(r *routev3.Route, path string, v *routev3.VirtualHost, 
 // fraction reads a RuntimeFractionalPercent. There is no runtime: its key is reported and the default holds.
 func (c *compiler) fraction(f *corev3.RuntimeFractionalPercent, path string) *Fraction {
 	if key := f.GetRuntimeKey(); key != "" {
-		c.note(path+".runtime_key", fmt.Sprintf("there is no runtime; %q has its default value", key))
+		c.note(path+".runtime_key", fmt.Sprintf("Envoy runtime keys are not supported; using the default value of %q", key))
 	}
 	n, of := setting.Fraction(f.GetDefaultValue())
 	return &Fraction{n, of}
@@ -253,10 +253,10 @@ func (c *compiler) audit(m protoreflect.Message, path string) {
 		here, rule := join(path, string(f.Name())), table.Of(f)
 		switch {
 		case rule.Class == fields.Refused && rule.Elsewhere: // otherwise it refuses more than routes
-			c.note(here, "is not supported; requests for it are refused")
+			c.note(here, "is not supported; matching requests are rejected")
 			c.refuse(errors.New(here + " is not supported"))
 		case rule.Class == fields.Reported:
-			c.note(here, "is not honoured")
+			c.note(here, "is not supported and is ignored")
 		case rule.Class != fields.Honoured || rule.Whole, f.Name() == "virtual_hosts", f.Name() == "routes", f.IsMap(), !ofRoutes(f.Message()):
 		case f.IsList():
 			list := m.Get(f).List()

@@ -145,7 +145,7 @@ func (c *compiler) regexRewrite(path string, m *matcherv3.RegexMatchAndSubstitut
 	s, ok := Substitution(m.GetSubstitution(), re.NumSubexp())
 	if !ok {
 		// Envoy takes it, and RE2 then replaces nothing.
-		c.note(path+".substitution", fmt.Sprintf("%q is malformed, or the pattern has no such group: nothing is replaced", m.GetSubstitution()))
+		c.note(path+".substitution", fmt.Sprintf("%q is malformed or refers to a group that the pattern does not have; the rewrite is skipped", m.GetSubstitution()))
 		s = "${0}"
 	}
 	return &RegexRewrite{re, s}, nil
@@ -185,7 +185,7 @@ func (c *compiler) timeouts(f *Forward, a *routev3.RouteAction, path string) {
 	}
 	if t := a.GetMaxStreamDuration().GetGrpcTimeoutHeaderMax(); t != nil {
 		f.GRPCTimeout, f.MaxGRPCTimeout = true, t.AsDuration()
-		c.note(path+".max_stream_duration.grpc_timeout_header_max", "is taken as max_grpc_timeout")
+		c.note(path+".max_stream_duration.grpc_timeout_header_max", "is treated as max_grpc_timeout")
 	}
 }
 
@@ -201,7 +201,7 @@ func (f *Forward) upgrades(list []*routev3.RouteAction_UpgradeConfig) error {
 	for i, u := range list {
 		token := strings.ToLower(u.GetUpgradeType())
 		if _, twice := f.Upgrades[token]; twice {
-			return fmt.Errorf("%s: upgrade_type %q is there twice", index("upgrade_configs", i), u.GetUpgradeType())
+			return fmt.Errorf("%s: duplicate upgrade_type %q", index("upgrade_configs", i), u.GetUpgradeType())
 		}
 		if f.Upgrades == nil {
 			f.Upgrades = map[string]bool{}
@@ -210,7 +210,7 @@ func (f *Forward) upgrades(list []*routev3.RouteAction_UpgradeConfig) error {
 		f.Upgrades[token] = on
 		if u.GetConnectConfig() != nil {
 			if token != "connect" {
-				return fmt.Errorf("%s: connect_config is for upgrade_type CONNECT, not %q", index("upgrade_configs", i), u.GetUpgradeType())
+				return fmt.Errorf("%s: connect_config requires upgrade_type CONNECT, not %q", index("upgrade_configs", i), u.GetUpgradeType())
 			}
 			f.Connect = on
 		}
@@ -234,7 +234,7 @@ func (c *compiler) redirect(a *routev3.RedirectAction, path string, m *Match) (*
 		r.Status = 308
 	}
 	if r.StripQuery && strings.Contains(r.Path, "?") {
-		c.note(path+".strip_query", "path_redirect has a query, which stays")
+		c.note(path+".strip_query", "does not remove the query string in path_redirect")
 	}
 	var err error
 	r.RegexRewrite, err = c.regexRewrite(path+".regex_rewrite", a.GetRegexRewrite())
@@ -261,7 +261,7 @@ func direct(a *routev3.DirectResponseAction) (*Direct, error) {
 	case *corev3.DataSource_Filename:
 		info, err := os.Stat(b.Filename)
 		if err == nil && (!info.Mode().IsRegular() || info.Size() > maxFileBody) {
-			err = fmt.Errorf("%q is not a file of at most %d bytes", b.Filename, maxFileBody)
+			err = fmt.Errorf("%q must be a regular file of at most %d bytes", b.Filename, maxFileBody)
 		}
 		if err != nil {
 			return nil, at("body.filename", err)

@@ -66,7 +66,7 @@ func (c *compiler) headerOps(path, field string, add []*corev3.HeaderValueOption
 			return ops, at(fmt.Sprintf("%s %q", here, o.GetHeader().GetKey()), err)
 		}
 		if framing[a.Name] {
-			c.note(join(path, here), fmt.Sprintf("%q is not added: it frames the message, and that is the proxy's own affair", a.Name))
+			c.note(join(path, here), fmt.Sprintf("header %q is not added, because the proxy controls message framing", a.Name))
 			continue
 		}
 		ops.Add = append(ops.Add, a)
@@ -88,7 +88,7 @@ var framing = map[string]bool{"content-length": true, "transfer-encoding": true}
 // modifiable refuses what Envoy refuses. istiod turns an operation on Host into host_rewrite_literal.
 func modifiable(name string) error {
 	if name == "" {
-		return errors.New("a header needs a name")
+		return errors.New("header name must not be empty")
 	}
 	if name[0] == ':' || name == "host" {
 		return errors.New(":-prefixed or host headers may not be modified; use the rewrites of the route action")
@@ -102,7 +102,7 @@ func (c *compiler) headerAdd(o *corev3.HeaderValueOption, path string) (HeaderAd
 		return a, err
 	}
 	if a.Action < 0 || a.Action > corev3.HeaderValueOption_OVERWRITE_IF_EXISTS {
-		return a, fmt.Errorf("append_action %d is not known", a.Action)
+		return a, fmt.Errorf("unknown append_action %d", a.Action)
 	}
 	if old := o.GetAppend(); old != nil { // the deprecated form
 		if a.Action != corev3.HeaderValueOption_APPEND_IF_EXISTS_OR_ADD {

@@ -32,7 +32,7 @@ func (c *compiler) retry(p *routev3.RetryPolicy, path string) (*Retry, error) {
 	}
 	for _, t := range strings.Split(p.GetRetryOn(), ",") {
 		if t = strings.TrimSpace(t); t != "" && retryTokens[t] == 0 {
-			c.note(path+".retry_on", fmt.Sprintf("%q is no condition that is known; statuses belong into retriable_status_codes", t))
+			c.note(path+".retry_on", fmt.Sprintf("unknown retry condition %q; list status codes in retriable_status_codes instead", t))
 		}
 	}
 	if n := p.GetHostSelectionRetryMaxAttempts(); n > 0 {

@@ -28,7 +28,7 @@ func CompileRateLimits(list []*routev3.RateLimit, o Options) (limits []RateLimit
 	c := newCompiler(o)
 	for i, l := range list {
 		if l.GetStage() != nil || l.GetDisableKey() != "" { // as in Envoy
-			return nil, nil, at(index("rate_limits", i), errors.New("stage and disable_key are for the rate_limits of routes"))
+			return nil, nil, at(index("rate_limits", i), errors.New("stage and disable_key are only allowed in a route's rate_limits"))
 		}
 	}
 	if limits, err = c.rateLimits("", list); err != nil {
@@ -64,7 +64,7 @@ func (c *compiler) rateLimits(path string, list []*routev3.RateLimit) ([]RateLim
 			return nil, at(here, err)
 		}
 		if l.GetHitsAddend() != nil && path != "" {
-			c.note(join(path, here)+".hits_addend", "counts only in the rate_limits of a filter, as in Envoy")
+			c.note(join(path, here)+".hits_addend", "is ignored outside a filter's rate_limits, as in Envoy")
 		}
 		out = append(out, r)
 	}
@@ -80,7 +80,7 @@ func (c *compiler) rateLimit(path string, l *routev3.RateLimit) (RateLimit, erro
 	case routev3.RateLimit_DRAFT_VERSION_03:
 		r.Headers = SendLimitHeaders
 	default:
-		return r, fmt.Errorf("x_ratelimit_option %d is not known", o)
+		return r, fmt.Errorf("unknown x_ratelimit_option %d", o)
 	}
 	for i, a := range l.GetActions() {
 		here := index("actions", i)

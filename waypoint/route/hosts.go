@@ -35,7 +35,7 @@ func (t *hostTable) add(domain string, v *VirtualHost) error {
 	switch {
 	case d == "*":
 		if t.any != nil {
-			return fmt.Errorf(`domains: a second "*"; the first is of virtual host %q`, t.any.Name)
+			return fmt.Errorf(`domains: duplicate "*"; virtual host %q already uses it`, t.any.Name)
 		}
 		t.any = v
 	case strings.HasPrefix(d, "*"):
@@ -51,7 +51,7 @@ func (t *hostTable) add(domain string, v *VirtualHost) error {
 		}
 	}
 	if !ok {
-		return fmt.Errorf("domains: %q is there twice; domains must be unique in a route configuration", domain)
+		return fmt.Errorf("domains: duplicate domain %q; domains must be unique in a route configuration", domain)
 	}
 	return nil
 }

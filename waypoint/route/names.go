@@ -45,7 +45,7 @@ func CompileMatch(m *routev3.RouteMatch) (out *Match, notes []string, err error)
 		{"cookies", len(m.GetCookies()) > 0}, {"dynamic_metadata", len(m.GetDynamicMetadata()) > 0}, {"filter_state", len(m.GetFilterState()) > 0},
 	} {
 		if f.set {
-			notes = append(notes, f.name+": is not looked at here, as in Envoy")
+			notes = append(notes, f.name+": is ignored in this position, as in Envoy")
 		}
 	}
 	if m.GetPathMatchPolicy() != nil {

@@ -17,13 +17,13 @@ import (
 func newDirect(g *corev3.GrpcService_GoogleGrpc) (*Service, error) {
 	switch {
 	case g.GetChannelCredentials() != nil, len(g.GetChannelCredentialsPlugin()) > 0:
-		return nil, errors.New("channel_credentials: not supported; name a cluster with TLS by envoy_grpc")
+		return nil, errors.New("channel_credentials: not supported; use envoy_grpc with a cluster that has TLS")
 	case len(g.GetCallCredentials()) > 0, len(g.GetCallCredentialsPlugin()) > 0, g.GetCredentialsFactoryName() != "":
-		return nil, errors.New("call_credentials: not supported; initial_metadata can carry a token")
+		return nil, errors.New("call_credentials: not supported; send a token in initial_metadata instead")
 	}
 	authority, to, ok := parseTarget(g.GetTargetUri())
 	if !ok {
-		return nil, fmt.Errorf("target_uri %q: want host:port, as in dns:///opa:9191", g.GetTargetUri())
+		return nil, fmt.Errorf("target_uri %q: must contain host:port, as in dns:///opa:9191", g.GetTargetUri())
 	}
 	return &Service{Cluster: authority, Authority: authority, Direct: &to}, nil
 }

@@ -74,11 +74,11 @@ func post(up message.Stream, q *message.Head, body []byte, a *message.Head) ([]b
 		return nil, err
 	}
 	if a.Upgrade != "" {
-		return nil, errors.New("the answer changes the protocol")
+		return nil, errors.New("unexpected protocol upgrade in the response")
 	}
 	answer, err := io.ReadAll(io.LimitReader(up, maxBody+1))
 	if err == nil && len(answer) > maxBody {
-		err = errors.New("the answer is too long")
+		err = errors.New("response is too large")
 	}
 	return answer, err
 }

@@ -58,7 +58,7 @@ func NewService(g *corev3.GrpcService) (*Service, error) {
 	}
 	for _, h := range g.GetInitialMetadata() {
 		if h.GetKey() == "" || h.GetKey()[0] == ':' || strings.ContainsAny(h.GetValue(), "\r\n\x00") {
-			return nil, fmt.Errorf("initial_metadata %q: cannot be sent", h.GetKey())
+			return nil, fmt.Errorf("initial_metadata %q: invalid header name or value", h.GetKey())
 		}
 		s.Metadata = append(s.Metadata, strings.ToLower(h.GetKey()), h.GetValue())
 	}
@@ -107,7 +107,7 @@ func (s *Service) Call(ctx context.Context, clusters *cluster.Manager, method st
 			}
 		}
 		if err == nil || err == io.EOF {
-			call.ended = errors.New("the answer is no single message")
+			call.ended = errors.New("expected exactly one response message")
 			err = explain(ctx, s.Cluster, call.ended)
 		}
 		return err
@@ -126,7 +126,7 @@ func twice(ctx context.Context, call func() error) error {
 func find(clusters *cluster.Manager, name string) (*cluster.Cluster, error) {
 	c := clusters.Get(name)
 	if c == nil {
-		return nil, fmt.Errorf("cluster %q is not in the configuration", name)
+		return nil, fmt.Errorf("cluster %q does not exist", name)
 	}
 	if err := c.Config().Refused; err != nil {
 		return nil, fmt.Errorf("cluster %q: %w", name, err)
@@ -217,7 +217,7 @@ func frame(buf []byte, m proto.Message) ([]byte, error) {
 		return nil, err
 	}
 	if len(b)-prefix > math.MaxInt32 {
-		return nil, errors.New("the message is too long")
+		return nil, errors.New("message is too large")
 	}
 	binary.BigEndian.PutUint32(b[1:], uint32(len(b)-prefix)) //nolint:gosec // see above
 	return b, nil
@@ -226,7 +226,7 @@ func frame(buf []byte, m proto.Message) ([]byte, error) {
 // begin writes the head of a call, and its first message.
 func (s *Service) begin(up message.Stream, h *message.Head, body []byte) error {
 	if up.Version() != message.HTTP2 {
-		return errors.New("it does not speak HTTP/2, which gRPC needs; set http2_protocol_options")
+		return errors.New("gRPC requires HTTP/2; set http2_protocol_options on the cluster")
 	}
 	h.Fields.AppendID(header.ContentType, "application/grpc")
 	h.Fields.Append("te", "trailers")
@@ -261,7 +261,7 @@ func finalHead(up message.Stream, h *message.Head) (end bool, err error) {
 // status reads grpc-status. io.EOF: the call went well.
 func status(f *header.Fields) error {
 	if f == nil || !f.Has(header.GRPCStatus) {
-		return errors.New("an answer without grpc-status")
+		return errors.New("response has no grpc-status")
 	}
 	code, err := strconv.ParseUint(f.Value(header.GRPCStatus), 10, 31)
 	if err != nil {

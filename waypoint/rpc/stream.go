@@ -118,9 +118,9 @@ func (s *Stream) receive(m proto.Message) error {
 	n := binary.BigEndian.Uint32(head[1:])
 	switch {
 	case head[0] != 0:
-		return errors.New("a message is compressed, which was not offered")
+		return errors.New("received a compressed message although compression was not negotiated")
 	case n > maxAnswer:
-		return fmt.Errorf("a message has %d bytes, and may have %d", n, maxAnswer)
+		return fmt.Errorf("message is too large: %d bytes, but the limit is %d", n, maxAnswer)
 	}
 	if cap(s.in) < int(n) {
 		s.in = make([]byte, n)

@@ -8,7 +8,7 @@ import (
 )
 
 // ErrLate tells that the time for inspection is over and the client has said too little. The connection is as it was, and can go on.
-var ErrLate = errors.New("the client has not said enough to be recognised in time")
+var ErrLate = errors.New("timed out waiting for enough client data to detect the protocol")
 
 // Opening is how a client begins a connection. It belongs to one goroutine.
 type Opening struct {

@@ -15,7 +15,7 @@ const Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 const maxLine = 64 << 10
 
 // errLongLine tells that a client said maxLine bytes that may be a request's first line, and no end of it.
-var errLongLine = errors.New("a first line that may be that of a request is longer than 64 KiB")
+var errLongLine = errors.New("cannot detect the protocol: the first line looks like HTTP but exceeds 64 KiB")
 
 // Protocol reads until the protocol is clear: HTTP/2's preface, or a first line that ends in an HTTP version. Bytes that are no HTTP, and those of a
 // client that ended before the end of its line, are program.Unknown. An error is ErrLate, or says why the connection can't go on.

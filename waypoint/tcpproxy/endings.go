@@ -14,7 +14,7 @@ var (
 	refusedConfig = filter.Denial{Details: "config_refused", Flag: telemetry.FlagNoFilterConfigFound, Cause: failures.RefusedConfig}
 	otherProtocol = filter.Denial{Details: "filter_chain_changed_protocol", Flag: telemetry.FlagNoRouteFound, Cause: failures.NoService}
 	// A policy about the name can't be asked, and the server may understand the hello.
-	unreadableHello = filter.Denial{Details: "tls_hello_unreadable", Cause: failures.BadRequest, Why: "its TLS hello cannot be read, and a policy asks for the name in it"}
+	unreadableHello = filter.Denial{Details: "tls_hello_unreadable", Cause: failures.BadRequest, Why: "a policy matches on the SNI, but the TLS ClientHello cannot be parsed"}
 	policyChanged   = filter.Denial{Details: "policy_changed", Flag: telemetry.FlagUnauthorizedExternalService}
 	overloaded      = filter.Denial{Details: "overload", Flag: telemetry.FlagOverloadManagerTerminated, Cause: failures.Overload}
 

@@ -157,10 +157,10 @@ func TestConnecting(t *testing.T) {
 			m.cluster.Endpoints, m.tcp.ConnectAttempts = []*program.Endpoint{pod(1, 0), pod(2, 1), pod(3, 2)}, 2
 			m.opens[one], m.opens[two] = -1, -1
 			m.begin()
-			m.want(reset, nobody, "after 0s UF,URX, port_closed CONNECT answered with status 503")
+			m.want(reset, nobody, "after 0s UF,URX, port_closed CONNECT failed with status 503")
 			r := m.records[0]
 			if r.Attempts != 2 || r.EarlierHosts != "pod1," || r.UpstreamHost != "pod2" || r.Destination.Name != "pod2" || r.UpstreamWireBytesSent != 0 ||
-				r.UpstreamTransportFailureReason != "CONNECT 10.0.0.2:80: CONNECT answered with status 503" || m.session.host.Key != two {
+				r.UpstreamTransportFailureReason != "CONNECT 10.0.0.2:80: CONNECT failed with status 503" || m.session.host.Key != two {
 				m.t.Errorf("%+v", r)
 			}
 			ejected(m, 2)
@@ -236,7 +236,7 @@ func TestConnecting(t *testing.T) {
 		"nor can the tunnel": func(m *mesh) {
 			m.tcp.Tunnel = true
 			m.begin()
-			m.want(reset, nobody, "after 0s NFCF config_refused, refused_config tcp_proxy.tunneling_config is not honoured on a service chain")
+			m.want(reset, nobody, "after 0s NFCF config_refused, refused_config tcp_proxy.tunneling_config is not supported on a Service's filter chain")
 		},
 		"it has as many connections as it may": func(m *mesh) {
 			m.cluster.Limits.MaxConnections = 0
@@ -251,8 +251,8 @@ func TestConnecting(t *testing.T) {
 		"the name leads nowhere": func(m *mesh) {
 			m.cluster.Dynamic, m.info.RequestedServerName = &program.Dynamic{Under: "*.example"}, "other"
 			m.begin()
-			m.want(reset, nobody, `after 0s DF, name_not_found name "other": is not one of *.example`)
-			if got := m.records[0].UpstreamTransportFailureReason; got != `name "other": is not one of *.example` {
+			m.want(reset, nobody, `after 0s DF, name_not_found name "other": does not match *.example`)
+			if got := m.records[0].UpstreamTransportFailureReason; got != `name "other": does not match *.example` {
 				m.t.Error(got)
 			}
 		},

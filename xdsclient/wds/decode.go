@@ -51,7 +51,7 @@ func Decode(b []byte) (*Workload, error) {
 	}
 	text.settle()
 	if w.UID == "" {
-		return nil, errors.New("uid: empty; it is the key of a workload")
+		return nil, errors.New("uid: must not be empty")
 	}
 	for field, value := range map[*string]string{
 		&w.Namespace:      defaultName,
@@ -79,7 +79,7 @@ func decodeWorkload(b []byte, w *Workload, text *texts) error {
 			case fieldAddresses:
 				addr, ok := netip.AddrFromSlice(bytes)
 				if !ok {
-					return fmt.Errorf("addresses: %d bytes; an address has 4 or 16", len(bytes))
+					return fmt.Errorf("addresses: invalid length of %d bytes; must be 4 or 16", len(bytes))
 				}
 				if addr = addr.Unmap(); !slices.Contains(w.Addresses, addr) {
 					w.Addresses = append(w.Addresses, addr)

@@ -65,8 +65,8 @@ func TestDecodeErrors(t *testing.T) {
 		name, want string
 		in         []byte
 	}{
-		{"empty", "uid: empty", nil},
-		{"address of 5 bytes", "addresses: 5 bytes", encode(t, map[string]any{"uid": "u", "addresses": [][]byte{{1, 2, 3, 4, 5}}})},
+		{"empty", "uid: must not be empty", nil},
+		{"address of 5 bytes", "addresses: invalid length of 5 bytes", encode(t, map[string]any{"uid": "u", "addresses": [][]byte{{1, 2, 3, 4, 5}}})},
 		{"not UTF-8", "name: not UTF-8", protowire.AppendBytes(protowire.AppendTag(nil, 1, protowire.BytesType), []byte{0xff})},
 		{"truncated", "truncated", append(good[:len(good):len(good)], protowire.AppendTag(nil, 1, protowire.BytesType)...)},
 		{"garbage", "truncated or malformed", []byte("\x0f\xff\xff")},
@@ -97,7 +97,7 @@ func FuzzDecode(f *testing.F) {
 		}
 		text := func(name protoreflect.Name) string { return m.Get(desc.Fields().ByName(name)).String() }
 		if err != nil {
-			if strings.HasPrefix(err.Error(), "uid: empty") && text("uid") == "" || strings.HasPrefix(err.Error(), "addresses: ") {
+			if strings.HasPrefix(err.Error(), "uid: must not be empty") && text("uid") == "" || strings.HasPrefix(err.Error(), "addresses: ") {
 				return
 			}
 			t.Fatalf("refused: %v", err)

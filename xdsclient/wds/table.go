@@ -87,7 +87,7 @@ func (t *Table) Apply(u *xdsclient.Update) []xdsclient.Rejection {
 		case err != nil:
 			rejected = append(rejected, r.Reject("", err.Error()))
 		case w.UID != r.Name:
-			rejected = append(rejected, r.Reject("uid", "is \""+w.UID+"\", not the resource's name"))
+			rejected = append(rejected, r.Reject("uid", "is \""+w.UID+"\", which differs from the resource name"))
 		default:
 			changed = append(changed, w)
 		}

@@ -89,7 +89,7 @@ func TestTableApply(t *testing.T) {
 	for _, r := range rejected {
 		text = append(text, r.String())
 	}
-	want := "b: uid: is \"other\", not the resource's name\nc: field 1: truncated or malformed: unexpected EOF"
+	want := "b: uid: is \"other\", which differs from the resource name\nc: field 1: truncated or malformed: unexpected EOF"
 	if got := strings.Join(text, "\n"); got != want {
 		t.Errorf("rejected:\n%s\nwant:\n%s", got, want)
 	}

@@ -58,7 +58,7 @@ func compile(base string, name filter.Named, c *adaptivev3.AdaptiveConcurrency, 
 	}
 	p.least = float64(setting.Or(all.GetMinConcurrencyLimit(), uint32(p.few)))
 	if p.every == 0 && p.fixed == 0 {
-		return nil, errors.New("gradient_controller_config.min_rtt_calc_params: neither interval nor fixed_value is set")
+		return nil, errors.New("gradient_controller_config.min_rtt_calc_params: interval or fixed_value is required")
 	}
 	f.limit = newGradient(p, time.Now())
 	return f, nil
@@ -71,7 +71,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if !f.limit.enter(time.Now()) {
 		f.blocked.Inc()
 		return x.Reply(filter.Reply{Status: f.status, Body: "reached concurrency limit", Details: "reached_concurrency_limit", Cause: failures.RateLimited,
-			Why: "the service has as many requests as it can do at a time, by the filter " + f.Name()})
+			Why: "the service reached the concurrency limit of filter " + f.Name()})
 	}
 	x.SetLocal(f, time.Now())
 	return filter.Continue

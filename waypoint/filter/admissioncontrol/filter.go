@@ -77,7 +77,7 @@ func compile(base string, name filter.Named, c *admissionv3.AdmissionControl, st
 	}
 	if p := c.GetSrThreshold(); p != nil {
 		if f.threshold = p.GetDefaultValue().GetValue() / 100; f.threshold < 0.01 { // as Envoy
-			return nil, fmt.Errorf("sr_threshold: must be 1%% at least")
+			return nil, fmt.Errorf("sr_threshold: must be at least 1%%")
 		}
 	}
 	if p := c.GetMaxRejectionProbability(); p != nil {
@@ -93,7 +93,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if p := f.probability(f.history.counts(time.Now())); p > 0 && rand.Float64() < p {
 		f.rejected.Inc()
 		return x.Reply(filter.Reply{Status: http.StatusServiceUnavailable, Details: "denied_by_admission_control", Cause: failures.Dropped,
-			Why: "too many of its requests fail, and the filter " + f.Name() + " refuses a part of them"})
+			Why: "the service's success rate is too low, so filter " + f.Name() + " rejects a percentage of requests"})
 	}
 	x.SetLocal(f, true)
 	return filter.Continue

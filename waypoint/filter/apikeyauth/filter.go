@@ -55,11 +55,11 @@ func compile(credentials []*keyv3.Credential, places []*keyv3.KeySource, forward
 	s := &settings{places: places, forward: forward}
 	for i, p := range s.places {
 		if p.GetHeader() == "" && p.GetQuery() == "" && p.GetCookie() == "" {
-			return s, fmt.Errorf("key_sources[%d]: neither header, query nor cookie is set", i)
+			return s, fmt.Errorf("key_sources[%d]: header, query or cookie is required", i)
 		}
 	}
 	if h := strings.ToLower(s.forward.GetHeader()); h != "" && !consult.Sendable(h, "") {
-		return s, fmt.Errorf("forwarding.header: %q cannot be set", h)
+		return s, fmt.Errorf("forwarding.header: header %q cannot be set", h)
 	}
 	for _, k := range credentials {
 		if s.clients == nil {
@@ -67,7 +67,7 @@ func compile(credentials []*keyv3.Credential, places []*keyv3.KeySource, forward
 		}
 		sum := sha256.Sum256([]byte(k.GetKey()))
 		if _, twice := s.clients[sum]; twice {
-			return s, errors.New("credentials: a key is there twice")
+			return s, errors.New("credentials: duplicate key")
 		}
 		s.clients[sum] = k.GetClient()
 	}
@@ -108,7 +108,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	case len(s.only) > 0 && !slices.Contains(s.only, client):
 		f.forbidden.Inc()
 		return x.Reply(filter.Reply{
-			Status: http.StatusForbidden, Body: "Client is forbidden.", Details: "client_not_allowed", Cause: failures.BadRequest, Why: fmt.Sprintf("the route is not for client %q", client),
+			Status: http.StatusForbidden, Body: "Client is forbidden.", Details: "client_not_allowed", Cause: failures.BadRequest, Why: fmt.Sprintf("client %q is not allowed on this route", client),
 		})
 	}
 	f.allowed.Inc()

@@ -35,7 +35,7 @@ import (
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 	out := filter.Of(func(name filter.Named, c *basicv3.BasicAuth) (filter.HTTP, error) {
 		if c.GetAllowMissing() && !c.GetEmitDynamicMetadata() {
-			return nil, errors.New("allow_missing: it needs emit_dynamic_metadata")
+			return nil, errors.New("allow_missing: requires emit_dynamic_metadata")
 		}
 		list, err := newUsers(c.GetUsers(), c.GetRealm())
 		return &httpFilter{
@@ -71,11 +71,11 @@ func newUsers(source *corev3.DataSource, realm string) (*users, error) {
 		sha, isSHA := strings.CutPrefix(hash, "{SHA}")
 		switch {
 		case !ok || name == "" || hash == "":
-			return nil, fmt.Errorf("users: line %d is not name:hash", number)
+			return nil, fmt.Errorf("users: line %d must have the form name:hash", number)
 		case out[name] != "":
-			return nil, fmt.Errorf("users: %q is there twice", name)
+			return nil, fmt.Errorf("users: duplicate user %q", name)
 		case !isSHA || len(sha) != 28:
-			return nil, fmt.Errorf("users: the hash of %q is none of SHA-1: make it with htpasswd -s", name)
+			return nil, fmt.Errorf("users: the password hash of %q is not SHA-1; generate it with htpasswd -s", name)
 		}
 		out[name] = sha
 	}

@@ -48,7 +48,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 }
 
 func (f *httpFilter) tooLong(text string) filter.Reply {
-	r := consult.TooLong(fmt.Sprintf("its body is longer than the %d bytes that the filter %s allows", f.most, f.Name()))
+	r := consult.TooLong(fmt.Sprintf("the request body exceeds the limit of %d bytes set by filter %s", f.most, f.Name()))
 	r.Body = text
 	return r
 }

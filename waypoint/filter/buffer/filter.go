@@ -62,7 +62,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	case err != nil:
 		return filter.Abandon
 	case !complete || len(body) > int(most):
-		return x.Reply(consult.TooLong(fmt.Sprintf("its body is longer than the %d bytes that the buffer filter allows", most)))
+		return x.Reply(consult.TooLong(fmt.Sprintf("the request body exceeds the buffer filter's limit of %d bytes", most)))
 	}
 	if !x.Request.Fields.Has(header.ContentLength) {
 		x.Request.Fields.Set(header.ContentLength, strconv.Itoa(len(body)))

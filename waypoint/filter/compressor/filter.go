@@ -102,7 +102,7 @@ func compile(base string, name filter.Named, c *compressorv3.Compressor, o Optio
 		return nil, fmt.Errorf("compressor_library.typed_config: %w", err)
 	}
 	if f.coding == nil {
-		return &filter.Inert{Named: name, Noted: []string{"compressor_library: this program has no such library; nothing is compressed"}}, nil
+		return &filter.Inert{Named: name, Noted: []string{"compressor_library: this library is not included in this binary; responses are not compressed"}}, nil
 	}
 	f.Noted = f.coding.notes
 	base += "compressor." + c.GetCompressorLibrary().GetName() + "." + f.coding.stats + "."
@@ -192,7 +192,7 @@ func compileRoute(c *compressorv3.CompressorPerRoute, o Options) (any, error) {
 			}
 			if r.coding == nil {
 				r.answers = wrapperspb.Bool(false)
-				r.Noted = append(r.Noted, "overrides.compressor_library: this program has no such library; nothing is compressed")
+				r.Noted = append(r.Noted, "overrides.compressor_library: this library is not included in this binary; responses are not compressed")
 			}
 		}
 	}

@@ -24,7 +24,7 @@ var libraries = map[string]Library{
 func compileGzip(config proto.Message) (Settings, error) {
 	c, ok := config.(*gzipv3.Gzip)
 	if !ok {
-		return Settings{}, errors.New("not a Gzip")
+		return Settings{}, errors.New("not a Gzip configuration")
 	}
 	level := int(c.GetCompressionLevel())
 	switch {
@@ -125,7 +125,7 @@ const (
 func compileZstd(config proto.Message) (Settings, error) {
 	c, ok := config.(*zstdv3.Zstd)
 	if !ok {
-		return Settings{}, errors.New("not a Zstd")
+		return Settings{}, errors.New("not a Zstd configuration")
 	}
 	level := int(c.GetCompressionLevel().GetValue())
 	if level == 0 {
@@ -143,7 +143,7 @@ func compileZstd(config proto.Message) (Settings, error) {
 		return z
 	}}
 	if c.GetDictionary() != nil {
-		s.Notes = append(s.Notes, "compressor_library: dictionary: not supported; texts are compressed without one")
+		s.Notes = append(s.Notes, "compressor_library: dictionary: not supported; compressing without a dictionary")
 	}
 	_, err := zstd.NewWriter(nil, options...)
 	return s, err

@@ -62,7 +62,7 @@ func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {
 	}
 	f.limited.Inc()
 	return &filter.Denial{Details: "over_connection_limit", Delay: f.delay, Cause: failures.RateLimited,
-		Why: fmt.Sprintf("%d connections are open, and the filter %s allows no more", f.most, f.Name())}
+		Why: fmt.Sprintf("reached the limit of %d open connections set by filter %s", f.most, f.Name())}
 }
 
 // Report hears of the session's end.

@@ -23,7 +23,7 @@ import (
 
 // ErrGone means that the client gave up while the service was asked, or its time was over. Nobody is left to answer: the filter returns
 // [filter.Abandon].
-var ErrGone = errors.New("the client has gone")
+var ErrGone = errors.New("client disconnected")
 
 // Wait calls ask, whose context ends after timeout (0: never), and as soon as the client gives up; then the error is ErrGone.
 func Wait(x *filter.Exchange, timeout time.Duration, ask func(ctx context.Context) error) error {
@@ -61,7 +61,7 @@ func Within(ctx context.Context, timeout time.Duration, ask func(ctx context.Con
 type tooSlow time.Duration
 
 func (d tooSlow) Error() string {
-	return "no answer within the timeout of " + time.Duration(d).String()
+	return "no response within the timeout of " + time.Duration(d).String()
 }
 func (tooSlow) Unwrap() error { return context.DeadlineExceeded }
 

@@ -59,7 +59,7 @@ func (r *Rules) Allow(name string, remove bool) (bool, error) {
 		if remove {
 			verb = "remove"
 		}
-		return false, fmt.Errorf("it may not %s header %q", verb, name)
+		return false, fmt.Errorf("not allowed to %s header %q", verb, name)
 	}
 	return ok, nil
 }

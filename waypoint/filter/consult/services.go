@@ -64,11 +64,11 @@ func (all *Services) Problems() (list []problems.Problem) {
 			continue
 		}
 		p := problems.Problem{
-			Kind: problems.Service, Reason: key.what + " gives no answer, and requests pass without it", Error: o.err.Error(), Affects: "cluster " + key.cluster,
-			Serves: problems.Everything, Since: o.since, LookAt: "that service: does it run, and does its port fit?",
+			Kind: problems.Service, Reason: key.what + " is unavailable; requests are allowed without calling it", Error: o.err.Error(), Affects: "cluster " + key.cluster,
+			Serves: problems.Everything, Since: o.since, LookAt: "Check that the service is running and that the configured port is correct.",
 		}
 		if o.denied {
-			p.Reason, p.Serves = key.what+" gives no answer, and requests that need one are denied", problems.Nobody
+			p.Reason, p.Serves = key.what+" is unavailable; requests that depend on it are denied", problems.Nobody
 		}
 		list = append(list, p)
 	}

@@ -72,7 +72,7 @@ func compile(c *corsv3.CorsPolicy) (*policy, error) {
 
 func (p *policy) share(field string, f *corev3.RuntimeFractionalPercent, otherwise consult.Share) consult.Share {
 	if f.GetRuntimeKey() != "" {
-		p.Noted = append(p.Noted, field+".runtime_key: there is no runtime; default_value counts")
+		p.Noted = append(p.Noted, field+".runtime_key: Envoy runtime keys are not supported; using default_value")
 	}
 	return consult.NewShare(f, otherwise)
 }

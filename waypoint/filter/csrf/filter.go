@@ -83,7 +83,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 		return filter.Continue
 	}
 	return x.Reply(filter.Reply{
-		Status: http.StatusForbidden, Body: "Invalid origin", Details: "csrf_origin_mismatch", Cause: failures.BadRequest, Why: fmt.Sprintf("it comes from a page of %q", source),
+		Status: http.StatusForbidden, Body: "Invalid origin", Details: "csrf_origin_mismatch", Cause: failures.BadRequest, Why: fmt.Sprintf("cross-site request from origin %q is not allowed", source),
 	})
 }
 

@@ -287,7 +287,7 @@ func run(f filter.HTTP, x *filter.Exchange) string {
 		r := x.TakeReply()
 		return fmt.Sprintf("answers %d %s%s, GRPC %d: %s %q", r.Status, r.Details, pairs(r.Headers), r.GRPC, telemetry.FlagsOf(r.Flag), r.Body)
 	case filter.Abandon:
-		return "nobody waits for an answer"
+		return "client is no longer waiting for the response"
 	}
 	x.Response = &message.Head{Status: http.StatusOK}
 	x.Response.Fields.Append("x-pod", "1")

@@ -48,7 +48,7 @@ type configuration interface {
 
 func newCommon(name filter.Named, c configuration, o *proxy.Parts) (f *common, err error) {
 	if c.GetBootstrapMetadataLabelsKey() != "" {
-		return nil, errors.New("bootstrap_metadata_labels_key: not supported; the service would decide without the labels")
+		return nil, errors.New("bootstrap_metadata_labels_key: not supported; the authorization service would not receive the labels")
 	}
 	f = &common{
 		Parts: o, Named: name, failOpen: c.GetFailureModeAllow(), shadow: c.GetShadowMode(),

@@ -115,7 +115,7 @@ func compile(base string, name filter.Named, c *authzv3.ExtAuthz, o *proxy.Parts
 		return nil, wrap("decoder_header_mutation_rules", err)
 	}
 	if f.service, f.Noted, err = newService(c.GetGrpcService(), c.GetHttpService(), o); err == nil && f.service == nil {
-		err = errors.New("there is no service to ask: grpc_service or http_service must be set")
+		err = errors.New("grpc_service or http_service is required")
 	}
 	return f, err
 }

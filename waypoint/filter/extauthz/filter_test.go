@@ -208,7 +208,7 @@ func TestShadowMode(t *testing.T) {
 	if err := events.Run(ended); err != nil {
 		t.Fatal(err)
 	}
-	if got := log.String(); strings.Count(got, `msg="request would be denied by a dry run"`) != 2 || strings.Count(got, `msg="connection would be denied by a dry run"`) != 1 {
+	if got := log.String(); strings.Count(got, `msg="request would be denied by a dry-run policy"`) != 2 || strings.Count(got, `msg="connection would be denied by a dry-run policy"`) != 1 {
 		t.Error(got)
 	}
 	var counted strings.Builder

@@ -55,7 +55,7 @@ func read(r *servicev3.CheckResponse) *answer {
 		a.remove, a.setQuery, a.removeQuery = ok.GetHeadersToRemove(), ok.GetQueryParametersToSet(), ok.GetQueryParametersToRemove()
 	case r.GetErrorResponse() != nil:
 		e := r.GetErrorResponse()
-		a.outcome, a.why = failed, "it says so itself"
+		a.outcome, a.why = failed, "it returned an error response"
 		a.status, a.body, a.reply = int(e.GetStatus().GetCode()), e.GetBody(), replyHeaders(e.GetHeaders())
 	default:
 		d := r.GetDeniedResponse()

@@ -83,7 +83,7 @@ func (f *networkFilter) ask(ctx context.Context, q *servicev3.CheckRequest, who 
 		f.inc("ok")
 	case err == nil && a.GetErrorResponse() == nil:
 		f.inc("denied")
-		details, why = detailsDenied, "the authorization service denies it"
+		details, why = detailsDenied, "denied by the authorization service"
 	default:
 		f.inc("error")
 		if f.failOpen {

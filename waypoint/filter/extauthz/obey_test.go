@@ -96,15 +96,15 @@ func TestWhyAnAnswerIsInvalid(t *testing.T) {
 	w := newWorld(t)
 	const forbidden = `,"decoder_header_mutation_rules":{"disallow_all":true,"disallow_is_error":true}`
 	for _, c := range []struct{ config, answer, want string }{
-		{``, `"query_parameters_to_set":[{"key":"a","value":"b c"}]`, `query parameter "a" is not encoded`},
-		{`,"validate_mutations":true`, `"query_parameters_to_set":[{"key":"a","value":"b/c"}]`, `query parameter "a" has characters that mean something`},
-		{forbidden, `"headers":[{"header":{"key":"x-a","value":"1"}}]`, `it may not set header "x-a"`},
-		{forbidden, `"headers_to_remove":["x-a"]`, `it may not remove header "x-a"`},
+		{``, `"query_parameters_to_set":[{"key":"a","value":"b c"}]`, `query parameter "a" is not URL-encoded`},
+		{`,"validate_mutations":true`, `"query_parameters_to_set":[{"key":"a","value":"b/c"}]`, `query parameter "a" contains reserved characters`},
+		{forbidden, `"headers":[{"header":{"key":"x-a","value":"1"}}]`, `not allowed to set header "x-a"`},
+		{forbidden, `"headers_to_remove":["x-a"]`, `not allowed to remove header "x-a"`},
 	} {
 		w.says(`{"ok_response":{` + c.answer + `}}`)
 		x := New("GET", "/")
 		w.filter("grpc", c.config).Request(x)
-		if r := x.TakeReply(); r.Cause != failures.AuthorizationService || r.Why != "the authorization service's answer cannot be obeyed: "+c.want {
+		if r := x.TakeReply(); r.Cause != failures.AuthorizationService || r.Why != "invalid response from the authorization service: "+c.want {
 			t.Errorf("%s: %v, %s", c.answer, r.Cause, r.Why)
 		}
 	}
@@ -126,12 +126,12 @@ func TestRecordOfAQuestion(t *testing.T) {
 		want, policy   string // want is "" without a verdict
 	}{
 		{``, `{}`, 0, "authz allowed: ", ""},
-		{``, `{}`, telemetry.WantReasons, "authz allowed: " + by + "the authorization service allows it", ""},
-		{``, no, 0, "authz denied: " + by + "the authorization service denies it with status 403", ""},
-		{``, broken, 0, "authz denied: " + by + "the authorization service failed: it says so itself", ""},
-		{`,"failure_mode_allow":true`, broken, telemetry.WantReasons, "authz allowed: " + by + "the authorization service failed, and failure_mode_allow is set: it says so itself", ""},
+		{``, `{}`, telemetry.WantReasons, "authz allowed: " + by + "allowed by the authorization service", ""},
+		{``, no, 0, "authz denied: " + by + "denied by the authorization service with status 403", ""},
+		{``, broken, 0, "authz denied: " + by + "the authorization service failed: it returned an error response", ""},
+		{`,"failure_mode_allow":true`, broken, telemetry.WantReasons, "authz allowed: " + by + "the authorization service failed, and failure_mode_allow is set: it returned an error response", ""},
 		{marked, `{}`, 0, "shop/ask allowed: ", mark},
-		{marked, no, 0, "shop/ask denied: CUSTOM policy shop/ask rules[0] matches: the authorization service denies it with status 403", mark},
+		{marked, no, 0, "shop/ask denied: CUSTOM policy shop/ask rules[0] matches: denied by the authorization service with status 403", mark},
 		{marked + `,"shadow_mode":true`, no, 0, "", ""},
 	} {
 		w.says(c.answer)

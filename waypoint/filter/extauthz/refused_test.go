@@ -24,7 +24,7 @@ func TestRefusedConfigurations(t *testing.T) {
 		bad         = `{"patterns":[{"safe_regex":{"regex":"("}}]}`
 	)
 	for config, want := range map[string]string{
-		``: "there is no service to ask",
+		``: "grpc_service or http_service is required",
 		`"grpc_service":{"envoy_grpc":{"cluster_name":"c"}}`:                                                                                 "transport_api_version: must be V3",
 		`"transport_api_version":"V3","grpc_service":{"google_grpc":{"target_uri":"unix:/run/a","stat_prefix":"a"}}`:                         "google_grpc.target_uri",
 		grpcService + `,"filter_enabled_metadata":{"filter":"f","path":[{"key":"k"}],"value":{"string_match":{"safe_regex":{"regex":"("}}}}`: "filter_enabled_metadata.",
@@ -36,12 +36,12 @@ func TestRefusedConfigurations(t *testing.T) {
 		`"http_service":{"server_uri":{"uri":"http://a","cluster":"","timeout":"1s"}}`:                                                       "luster",
 		`"http_service":{` + httpService + `,"authorization_request":{"headers_to_add":[{"key":"host","value":"a"}]}}`:                       "http_service.authorization_request.headers",
 		`"http_service":{}`: "server_uri.cluster is empty",
-		`"http_service":{` + httpService + `,"path_prefix":"check"}`:                                                            `path "check" must begin with /`,
+		`"http_service":{` + httpService + `,"path_prefix":"check"}`:                                                            `path "check" must start with /`,
 		`"http_service":{` + httpService + `,"path_override":"/a b"}`:                                                           `path "/a b" must`,
 		`"http_service":{` + httpService + `,"path_override":"/a","path_prefix":"/b"}`:                                          "may not both be set",
 		`"http_service":{` + httpService + `,"authorization_response":{"allowed_upstream_headers":` + bad + `}}`:                "http_service.authorization_response.allowed_upstream_headers.",
 		`"http_service":{` + httpService + `,"authorization_request":{"allowed_headers":` + bad + `}}`:                          "allowed_headers.",
-		`"http_service":{` + httpService + `,"authorization_request":{"allowed_headers":` + any + `}},"allowed_headers":` + any: "allowed_headers: there may not be two",
+		`"http_service":{` + httpService + `,"authorization_request":{"allowed_headers":` + any + `}},"allowed_headers":` + any: "allowed_headers: must be set in only one place",
 	} {
 		c := Parse(t, &authzv3.ExtAuthz{}, "{"+config+"}")
 		if f, err := HTTP(o).New("authz", c); err == nil || !strings.Contains(err.Error(), want) {

@@ -88,16 +88,16 @@ func TestTimeoutOfAService(t *testing.T) {
 
 // What the denial of a connection says. A timeout of 0 is none.
 func TestWhyAConnectionIsDenied(t *testing.T) {
-	const by = "CUSTOM policy authz matches: the authorization service "
+	const by = "CUSTOM policy authz matches: "
 	w := newWorld(t)
 	for _, c := range []struct {
 		cluster, timeout, answer string
 		cause                    failures.Cause
 		detail, why              string // why is a part of the error, which the detail ends with; "": there is none
 	}{
-		{"grpc", "0s", `{"status":{"code":7}}`, failures.Unknown, by + "denies it", ""},
-		{"grpc", "60s", `{"status":{"code":7},"error_response":{}}`, failures.AuthorizationService, by + "failed", ""},
-		{"not there", "60s", ``, failures.AuthorizationService, by + "failed: ", `"not there"`},
+		{"grpc", "0s", `{"status":{"code":7}}`, failures.Unknown, by + "denied by the authorization service", ""},
+		{"grpc", "60s", `{"status":{"code":7},"error_response":{}}`, failures.AuthorizationService, by + "the authorization service failed", ""},
+		{"not there", "60s", ``, failures.AuthorizationService, by + "the authorization service failed: ", `"not there"`},
 	} {
 		w.says(c.answer)
 		d := w.askAbout(t.Context(), New("GET", "/").Conn, c.cluster, c.timeout, "")

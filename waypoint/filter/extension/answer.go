@@ -105,7 +105,7 @@ type output struct {
 // maxOwnAnswer is how long an answer may be that a middleware gives itself: it is sent as a whole.
 const maxOwnAnswer = 1 << 20
 
-var errTooLong = errors.New("an extension's own answer may have 1 MiB")
+var errTooLong = errors.New("an extension's response body must not exceed 1 MiB")
 
 // ownAnswer is what the client gets in the place of an endpoint's. The caller holds mu.
 func (c *call) ownAnswer() filter.Reply {
@@ -117,7 +117,7 @@ func (c *call) ownAnswer() filter.Reply {
 	case c.tooLong:
 		return filter.Reply{Status: http.StatusInternalServerError, Details: "extension_answer_too_long", Cause: failures.FilterFailed, Why: c.m.called + ": " + errTooLong.Error()}
 	}
-	r := filter.Reply{Status: c.status, Body: string(c.own), Details: c.m.called, Cause: failures.ConfiguredAnswer, Why: "the extension " + c.m.called + " answers"}
+	r := filter.Reply{Status: c.status, Body: string(c.own), Details: c.m.called, Cause: failures.ConfiguredAnswer, Why: "extension " + c.m.called + " sent the response"}
 	if r.Status < http.StatusOK {
 		r.Status = http.StatusOK
 	}
@@ -225,7 +225,7 @@ func (w *writer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-var errOver = errors.New("the request is over")
+var errOver = errors.New("request has already ended")
 
 // Flush implements [http.Flusher]: pieces are sent as they come.
 func (w *writer) Flush() {
@@ -260,7 +260,7 @@ func (b *written) Read(p []byte) (int, error) {
 func (b *written) finish() error {
 	c := b.call
 	if c.mishap != nil || c.isCut() {
-		return errors.New("the answer of an extension has ended before its end")
+		return errors.New("extension's response ended prematurely")
 	}
 	if b.trailer != nil {
 		return io.EOF

@@ -71,12 +71,12 @@ type mishap struct {
 func (m *mishap) aborted() bool { return m.value == http.ErrAbortHandler } //nolint:errorlint // the very value
 
 func (p *plugin) logPanic(m *mishap) {
-	p.log.Error("the extension panicked; its request gets 500", "panic", m.value, "stack", string(m.stack))
+	p.log.Error("extension panicked; responding with 500", "panic", m.value, "stack", string(m.stack))
 }
 
 // panicked is the answer to a request at which the extension has panicked.
 func (p *plugin) panicked() filter.Reply {
-	return filter.Reply{Status: http.StatusInternalServerError, Details: "extension_panicked", Cause: failures.FilterFailed, Why: "the extension " + p.called + " panicked"}
+	return filter.Reply{Status: http.StatusInternalServerError, Details: "extension_panicked", Cause: failures.FilterFailed, Why: "extension " + p.called + " panicked"}
 }
 
 // hooks is an extension that sees heads only.
@@ -107,7 +107,7 @@ func (h *hooks) Request(x *filter.Exchange) (a filter.Action) {
 		out.Status = http.StatusForbidden
 	}
 	if r.Why == "" {
-		out.Details, out.Why = h.called, "the extension "+h.called+" answers"
+		out.Details, out.Why = h.called, "extension "+h.called+" sent the response"
 	}
 	out.Headers = lines(r.Header)
 	return x.Reply(out)

@@ -123,7 +123,7 @@ func next(w http.ResponseWriter, r *http.Request) {
 	ctx := r.Context()
 	c, ok := ctx.Value(callKey{}).(*call)
 	if !ok {
-		panic("extend: the request that next gets has not the context of the one that came")
+		panic("extend: the request passed to next must use a context derived from the incoming request")
 	}
 	if _, bounded := ctx.Deadline(); bounded {
 		defer context.AfterFunc(ctx, c.interrupt)()
@@ -143,7 +143,7 @@ func (c *call) ask(r *http.Request, direct bool) (got *answer, passes bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.passed != nil {
-		panic("extend: next is asked a second time")
+		panic("extend: next was called more than once")
 	}
 	if c.returned {
 		return nil, false

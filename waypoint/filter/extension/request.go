@@ -172,7 +172,7 @@ type given struct {
 func (g *given) Read(p []byte) (int, error) {
 	n, err := g.ReadCloser.Read(p)
 	if _, long := errors.AsType[*http.MaxBytesError](err); long {
-		return n, new(consult.TooLong("its body is longer than an extension allows"))
+		return n, new(consult.TooLong("the request body exceeds a limit set by an extension"))
 	}
 	c := g.call
 	c.mu.Lock()

@@ -91,7 +91,7 @@ func changedBody(m *servicev3.BodyMutation) (body []byte, changed bool, _ error)
 	case *servicev3.BodyMutation_ClearBody:
 		return nil, m.ClearBody, nil
 	case *servicev3.BodyMutation_StreamedResponse:
-		return nil, false, spurious("streamed_response needs FULL_DUPLEX_STREAMED")
+		return nil, false, spurious("streamed_response requires FULL_DUPLEX_STREAMED")
 	}
 	return nil, false, nil
 }
@@ -121,7 +121,7 @@ func newAttributes(env *cel.Env, lists ...[]string) (both [2]attributes, notes [
 				return both, nil, err
 			}
 			if len(both[s][text].Unavailable()) > 0 {
-				notes = append(notes, "attribute "+text+" has no value here")
+				notes = append(notes, "attribute "+text+" is not supported and has no value")
 			}
 		}
 	}

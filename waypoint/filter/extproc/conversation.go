@@ -91,7 +91,7 @@ func converse(f *httpFilter, s *settings, x *filter.Exchange) *conversation {
 }
 
 // errOver: the request is over.
-var errOver = errors.New("the request is over")
+var errOver = errors.New("request has already ended")
 
 // close ends the conversation.
 func (c *conversation) close() {
@@ -275,12 +275,12 @@ func (c *conversation) extend(d time.Duration) {
 }
 
 // errLate: the service has taken too long.
-var errLate = errors.New("it took longer than message_timeout")
+var errLate = errors.New("message_timeout exceeded")
 
 // final is an answer for the client in the place of one for us.
 type final struct{ *servicev3.ImmediateResponse }
 
-func (final) Error() string { return "the service answers the client itself" }
+func (final) Error() string { return "external processor sent an immediate response" }
 
 // next waits for what the service says of a message, for so long; 0: for any time. After an error nobody asks any more.
 func (c *conversation) next(s side, limit time.Duration) (*answer, error) {
@@ -395,7 +395,7 @@ func (c *conversation) target() string {
 
 // immediate is the answer that the service gives the client.
 func (c *conversation) immediate(r *servicev3.ImmediateResponse) *filter.Reply {
-	out := &filter.Reply{Status: int(r.GetStatus().GetCode()), Body: string(r.GetBody()), Details: spaceless(r.GetDetails()), Why: "the external processor has answered"}
+	out := &filter.Reply{Status: int(r.GetStatus().GetCode()), Body: string(r.GetBody()), Details: spaceless(r.GetDetails()), Why: "the external processor sent an immediate response"}
 	if out.Status < 200 || out.Status > 599 {
 		out.Status = 200
 	}
@@ -404,7 +404,7 @@ func (c *conversation) immediate(r *servicev3.ImmediateResponse) *filter.Reply {
 	}
 	var h header.Fields
 	if err := c.f.change(consult.Headers{Fields: &h}, r.GetHeaders(), false); err != nil {
-		c.f.Log.Debug("headers of an external processor's answer", "error", err)
+		c.f.Log.Debug("failed to apply the headers of an external processor's response", "error", err)
 	}
 	for name, value := range h.Lines {
 		out.Headers = append(out.Headers, name, value)

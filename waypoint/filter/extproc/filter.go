@@ -119,12 +119,12 @@ func compile(base string, name filter.Named, c *extprocv3.ExternalProcessor, o *
 	}
 	if c.GetDisableClearRouteCache() {
 		if f.rerouting != extprocv3.ExternalProcessor_DEFAULT {
-			return nil, errors.New("disable_clear_route_cache and route_cache_action: there may not be both")
+			return nil, errors.New("disable_clear_route_cache and route_cache_action may not both be set")
 		}
 		f.rerouting = extprocv3.ExternalProcessor_RETAIN
 	}
 	if c.GetProcessingRequestModifier() != nil {
-		return nil, errors.New("processing_request_modifier: not supported; the service would decide by something else")
+		return nil, errors.New("processing_request_modifier: not supported; the external processor would receive different input")
 	}
 	if err := f.compileService(c); err != nil {
 		return nil, err
@@ -135,13 +135,13 @@ func compile(base string, name filter.Named, c *extprocv3.ExternalProcessor, o *
 func (f *httpFilter) compileService(c *extprocv3.ExternalProcessor) (err error) {
 	switch {
 	case c.GetGrpcService() != nil && c.GetHttpService() != nil:
-		return errors.New("grpc_service and http_service: there may not be both")
+		return errors.New("grpc_service and http_service may not both be set")
 	case c.GetGrpcService() != nil:
 		f.service, err = rpc.NewService(c.GetGrpcService())
 	case c.GetHttpService() != nil:
 		f.overHTTP, err = rpc.NewHTTPService(c.GetHttpService().GetHttpService())
 	default:
-		err = errors.New("there is no service to ask: grpc_service or http_service must be set")
+		err = errors.New("grpc_service or http_service is required")
 	}
 	if err != nil {
 		return err
@@ -150,10 +150,10 @@ func (f *httpFilter) compileService(c *extprocv3.ExternalProcessor) (err error) 
 		return fmt.Errorf("processing_mode.%w", err)
 	}
 	if f.overHTTP != nil && !f.mode.headsOnly() {
-		return errors.New("http_service: it can be shown heads only, and processing_mode has more")
+		return errors.New("http_service: only headers can be sent over HTTP, but processing_mode includes bodies or trailers")
 	}
 	if f.observes && (f.mode[ofRequest].duplex() || f.mode[ofAnswer].duplex()) {
-		return errors.New("observability_mode: it does not go with FULL_DUPLEX_STREAMED")
+		return errors.New("observability_mode: cannot be combined with FULL_DUPLEX_STREAMED")
 	}
 	for _, m := range c.GetAllowedOverrideModes() {
 		allowed, err := newMode(m)
@@ -199,7 +199,7 @@ type perRoute struct {
 func compileRoute(c *extprocv3.ExtProcPerRoute, o *proxy.Parts) (_ any, err error) {
 	r := &perRoute{over: c.GetOverrides(), disabled: c.GetDisabled()}
 	if r.over.GetProcessingRequestModifier() != nil {
-		return nil, errors.New("overrides.processing_request_modifier: not supported; the service would decide by something else")
+		return nil, errors.New("overrides.processing_request_modifier: not supported; the external processor would receive different input")
 	}
 	if r.compiled.mode, err = newMode(r.over.GetProcessingMode()); err != nil {
 		return nil, fmt.Errorf("overrides.processing_mode.%w", err)

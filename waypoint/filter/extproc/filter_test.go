@@ -192,11 +192,11 @@ func TestNothingOutlastsTheStream(t *testing.T) {
 
 func TestRefused(t *testing.T) {
 	for config, why := range map[string]string{
-		`{}`: "there is no service",
+		`{}`: "grpc_service or http_service is required",
 		`{"grpc_service":{"google_grpc":{"target_uri":"unix:/run/a","stat_prefix":"a"}}}`:                                                             "google_grpc",
 		`{"grpc_service":{"envoy_grpc":{"cluster_name":"a"}},"processing_mode":{"request_body_mode":"GRPC"}}`:                                         "request_body_mode",
 		`{"grpc_service":{"envoy_grpc":{"cluster_name":"a"}},"processing_mode":{"request_body_mode":"FULL_DUPLEX_STREAMED"}}`:                         "request_trailer_mode",
-		`{"http_service":{"http_service":{"http_uri":{"uri":"a","cluster":"a","timeout":"1s"}}},"processing_mode":{"response_body_mode":"BUFFERED"}}`: "heads only",
+		`{"http_service":{"http_service":{"http_uri":{"uri":"a","cluster":"a","timeout":"1s"}}},"processing_mode":{"response_body_mode":"BUFFERED"}}`: "only headers can be sent",
 		`{"grpc_service":{"envoy_grpc":{"cluster_name":"a"}},"disable_clear_route_cache":true,"route_cache_action":"CLEAR"}`:                          "route_cache_action",
 	} {
 		_, err := HTTP(proxy.Parts{Stats: metrics.NewStats()}).New("a", Parse(t, &extprocv3.ExternalProcessor{}, config))

@@ -59,7 +59,7 @@ func (c *conversation) flow(s side) *flow {
 }
 
 // errNoRoom: there is no memory for the body.
-var errNoRoom = errors.New("there is no memory for a body that an external processor is shown")
+var errNoRoom = errors.New("not enough memory to buffer the body for the external processor")
 
 // lost tells whether a part of the body is lost if the service says no more.
 func (f *flow) lost() bool {
@@ -253,7 +253,7 @@ func (f *flow) nextGiven() error {
 			return f.fail(err)
 		}
 	default:
-		return f.fail(spurious("it is no streamed_response, which FULL_DUPLEX_STREAMED needs"))
+		return f.fail(spurious("FULL_DUPLEX_STREAMED requires a streamed_response"))
 	}
 	if f.done {
 		f.c.mu.Lock()

@@ -135,7 +135,7 @@ func (c *conversation) ofTrailers(s side, t *header.Fields) *question {
 // expect returns the part of an answer that is waited for: of the two, the one about that message. what names it.
 func expect[T any](c *conversation, s side, what string, parts ...*T) (*T, error) {
 	if parts[s] == nil {
-		return nil, spurious("it is no answer to " + what)
+		return nil, spurious("expected a response to " + what)
 	}
 	c.f.count("stream_msgs_received")
 	return parts[s], nil
@@ -169,7 +169,7 @@ func (c *conversation) ask(s side, q *question, begin func()) (*answer, error) {
 		}
 		// It says first how it wants to see the body.
 		if was := c.mode[s].duplex(); !c.changeMode(a.GetModeOverride()) || was || !c.mode[s].duplex() {
-			return nil, spurious("a mode alone can only change the request's body to FULL_DUPLEX_STREAMED")
+			return nil, spurious("a message with only mode_override can only switch the request body mode to FULL_DUPLEX_STREAMED")
 		}
 	}
 }
@@ -196,7 +196,7 @@ func (c *conversation) changeMode(m *extprocv3.ProcessingMode) bool {
 
 // obeyHead does what the service says of a head. replaced: it has given the whole message, and sees nothing more of it.
 func (c *conversation) obeyHead(s side, h *message.Head, a *answer, early *flow) (replaced bool, _ error) {
-	r, err := expect(c, s, "a head", a.GetRequestHeaders(), a.GetResponseHeaders())
+	r, err := expect(c, s, "the headers", a.GetRequestHeaders(), a.GetResponseHeaders())
 	if err != nil {
 		return false, err
 	}
@@ -263,10 +263,10 @@ func (c *conversation) whole(s side, h *message.Head) filter.Action {
 	case err != nil: // the exchange knows that the message has broken off
 		return filter.Abandon
 	case len(body) > maxBuffered && s == ofRequest:
-		return c.x.Reply(consult.TooLong("its " + tooLong))
+		return c.x.Reply(consult.TooLong("the request " + tooLong))
 	case len(body) > maxBuffered:
 		return c.x.Reply(filter.Reply{Status: http.StatusInternalServerError, Body: "Internal Server Error", Details: "response_payload_too_large", Cause: failures.FilterFailed,
-			Why: "the answer's " + tooLong})
+			Why: "the response " + tooLong})
 	}
 	trailers := c.x.Trailer()
 	a, err := c.ask(s, c.ofBody(s, body, complete && trailers == nil), nil)
@@ -281,7 +281,7 @@ func (c *conversation) whole(s side, h *message.Head) filter.Action {
 	return c.after(err, false)
 }
 
-const tooLong = "body is longer than the 1 MiB that an external processor can be shown in one piece"
+const tooLong = "body exceeds the 1 MiB that can be buffered for an external processor"
 
 // obeyBody does what the service says of the body, or of its first part, which was that long.
 func (c *conversation) obeyBody(s side, h *message.Head, a *answer, was int, partial bool) error {

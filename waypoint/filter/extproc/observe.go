@@ -49,7 +49,7 @@ func (c *conversation) unheard() error {
 	defer c.mu.Unlock()
 	byAddress := c.service != nil && c.service.Direct != nil
 	if c.err == nil && (c.f.Clusters == nil || !byAddress && c.f.Clusters.Get(c.target()) == nil) {
-		return errors.New("there is no such cluster")
+		return errors.New("cluster does not exist")
 	}
 	return c.err
 }

@@ -82,10 +82,10 @@ type abort struct {
 
 func compile(c *faultv3.HTTPFault) (*settings, error) {
 	if len(c.GetHeaders()) > 0 {
-		return nil, errors.New("headers: not supported; match them in the route")
+		return nil, errors.New("headers: not supported; match the headers in the route instead")
 	}
 	if c.GetUpstreamCluster() != "" {
-		return nil, errors.New("upstream_cluster: not supported; set the fault at the route that leads to it")
+		return nil, errors.New("upstream_cluster: not supported; set the fault on the route to that cluster instead")
 	}
 	s := &settings{nodes: c.GetDownstreamNodes(), maxActive: -1, metadata: c.GetFilterMetadata()}
 	if m := c.GetMaxActiveFaults(); m != nil {
@@ -98,7 +98,7 @@ func compile(c *faultv3.HTTPFault) (*settings, error) {
 		s.abort = newAbort(a)
 	}
 	if c.GetResponseRateLimit() != nil {
-		s.Noted = append(s.Noted, "response_rate_limit: not supported; answers are not slowed down")
+		s.Noted = append(s.Noted, "response_rate_limit: not supported; responses are not throttled")
 	}
 	for _, key := range []struct{ field, value string }{
 		{"delay_percent_runtime", c.GetDelayPercentRuntime()}, {"abort_percent_runtime", c.GetAbortPercentRuntime()},
@@ -106,7 +106,7 @@ func compile(c *faultv3.HTTPFault) (*settings, error) {
 		{"abort_grpc_status_runtime", c.GetAbortGrpcStatusRuntime()}, {"max_active_faults_runtime", c.GetMaxActiveFaultsRuntime()},
 	} {
 		if key.value != "" {
-			s.Noted = append(s.Noted, key.field+": there is no runtime")
+			s.Noted = append(s.Noted, key.field+": Envoy runtime keys are not supported")
 		}
 	}
 	return s, nil

@@ -104,13 +104,13 @@ func answerTooLong() filter.Reply {
 }
 
 func unreadable(err error) filter.Reply {
-	return filter.Reply{Status: http.StatusBadGateway, Body: "the service's message cannot be read", Details: "grpc_json_transcode_failure{INTERNAL}",
-		Cause: failures.FilterFailed, Why: "no JSON can be made of the service's message: " + err.Error()}
+	return filter.Reply{Status: http.StatusBadGateway, Body: "failed to decode the upstream gRPC message", Details: "grpc_json_transcode_failure{INTERNAL}",
+		Cause: failures.FilterFailed, Why: "failed to convert the upstream gRPC message to JSON: " + err.Error()}
 }
 
 var (
-	errCompressed = errors.New("it is compressed")
-	errCut        = errors.New("it ends too soon")
+	errCompressed = errors.New("message is compressed")
+	errCut        = errors.New("message is truncated")
 )
 
 // frameLength is that of the frame with which b begins, as far as b tells.

@@ -45,7 +45,7 @@ func findField(d protoreflect.MessageDescriptor, names string) (path fieldPath, 
 	for name := range strings.SplitSeq(names, ".") {
 		if len(path) > 0 {
 			if !isMessage(path.last()) || len(path) >= maxDepth {
-				return nil, fmt.Errorf("there are no fields in %q", path.last().Name())
+				return nil, fmt.Errorf("field %q has no subfields", path.last().Name())
 			}
 			d = path.last().Message()
 		}
@@ -140,7 +140,7 @@ func (c *call) bind(m protoreflect.Message) error {
 		case f.IsList():
 			parent.Mutable(f).List().Append(v)
 		case ofBody[i] && strict && !v.Equal(parent.Get(f)):
-			return fmt.Errorf("%s: the body has another value than %q", f.Name(), b.text)
+			return fmt.Errorf("%s: the value in the body conflicts with %q", f.Name(), b.text)
 		case b.ofPath || !ofBody[i]:
 			parent.Set(f, v)
 		}

@@ -66,7 +66,7 @@ func compile(c *transcoderv3.GrpcJsonTranscoder) (*transcoder, error) {
 		return t, nil
 	}
 	if c.GetProtoDescriptor() != "" {
-		return nil, errors.New("proto_descriptor: a file of Envoy's container; put its content into proto_descriptor_bin")
+		return nil, errors.New("proto_descriptor: reading a file is not supported; put its content in proto_descriptor_bin")
 	}
 	set := &descriptorpb.FileDescriptorSet{}
 	if err := proto.Unmarshal(c.GetProtoDescriptorBin(), set); err != nil {
@@ -83,7 +83,7 @@ func compile(c *transcoderv3.GrpcJsonTranscoder) (*transcoder, error) {
 // Notes are what it leaves out.
 func (t *transcoder) Notes() []string {
 	if t.options.GetCaptureUnknownQueryParameters() {
-		return []string{"capture_unknown_query_parameters: such parameters are passed over"}
+		return []string{"capture_unknown_query_parameters: not supported; unknown parameters are ignored"}
 	}
 	return nil
 }

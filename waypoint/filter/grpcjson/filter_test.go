@@ -227,9 +227,9 @@ func TestTemplates(t *testing.T) {
 func TestConfigurations(t *testing.T) {
 	good := descriptors(t)
 	for why, c := range map[string]*transcoderv3.GrpcJsonTranscoder{
-		"Envoy's container":    {Services: []string{"a.Shop"}, DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptor{ProtoDescriptor: "/a"}},
-		`"a.Other"`:            {Services: []string{"a.Other"}, DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: good}},
-		"proto_descriptor_bin": {Services: []string{"a.Shop"}, DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: good[1:]}},
+		"reading a file is not supported": {Services: []string{"a.Shop"}, DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptor{ProtoDescriptor: "/a"}},
+		`"a.Other"`:                       {Services: []string{"a.Other"}, DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: good}},
+		"proto_descriptor_bin":            {Services: []string{"a.Shop"}, DescriptorSet: &transcoderv3.GrpcJsonTranscoder_ProtoDescriptorBin{ProtoDescriptorBin: good[1:]}},
 	} {
 		if _, err := HTTP().New("a", c); err == nil || !strings.Contains(err.Error(), why) {
 			t.Errorf("%v, want a word about %s", err, why)

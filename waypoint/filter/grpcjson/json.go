@@ -70,7 +70,7 @@ func (c *codec) parse(text []byte, m proto.Message, into fieldPath) error {
 		return fmt.Errorf("the body is not JSON: %w", err)
 	}
 	if _, err := d.Token(); err != io.EOF {
-		return errors.New("the body goes on after its JSON")
+		return errors.New("unexpected data after the JSON body")
 	}
 	for _, f := range slices.Backward(into) {
 		tree = map[string]any{string(f.Name()): tree}

@@ -19,7 +19,7 @@ type list struct {
 	sent            int // messages
 }
 
-var errList = errors.New("a call that streams takes a list of messages")
+var errList = errors.New("a streaming call requires a JSON array of messages")
 
 // Data implements [filter.Body].
 func (l *list) Data(p []byte, trailers *header.Fields) (out []byte, err error) {
@@ -36,7 +36,7 @@ func (l *list) Data(p []byte, trailers *header.Fields) (out []byte, err error) {
 	case len(l.element) > l.longestRequest:
 		return nil, requestTooLong()
 	case trailers != nil && l.depth > 0:
-		return nil, mistake(errors.New("the body ends before its list"))
+		return nil, mistake(errors.New("the body ends before the JSON array is closed"))
 	}
 	return out, nil
 }

@@ -73,7 +73,7 @@ func (rs *rules) add(m protoreflect.MethodDescriptor, path string, given *annota
 			return fmt.Errorf("response_body: %w", err)
 		}
 		if len(r.from) > 0 && !isMessage(r.from.last()) {
-			return fmt.Errorf("response_body: %s is no message", given.GetResponseBody())
+			return fmt.Errorf("response_body: %s is not a message field", given.GetResponseBody())
 		}
 		rs.all, rs.verbs[r.verb] = append(rs.all, r), true
 	}

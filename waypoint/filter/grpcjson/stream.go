@@ -63,7 +63,7 @@ func (s *stream) Data(p []byte, trailers *header.Fields) (out []byte, _ error) {
 	}
 	switch {
 	case frameLength(s.came) > s.longestAnswer:
-		return nil, errors.New("a message of the service is too long to make JSON of it")
+		return nil, errors.New("upstream gRPC message is too large to convert to JSON")
 	case trailers != nil && len(s.came) > 0:
 		return nil, errCut
 	case trailers == nil || !s.brackets():

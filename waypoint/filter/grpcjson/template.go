@@ -26,7 +26,7 @@ type variable struct {
 	from, to int
 }
 
-var errTemplate = errors.New("it is no template of a path")
+var errTemplate = errors.New("invalid path template")
 
 func parseTemplate(text string) (template, error) {
 	t := template{many: -1}

@@ -39,7 +39,7 @@ func HTTP() filter.Compiler[filter.HTTP] {
 			{"replace_dots_in_grpc_service_name", c.GetReplaceDotsInGrpcServiceName()},
 		} {
 			if field.isSet {
-				f.Noted = append(f.Noted, field.name+": there are no counters per gRPC method")
+				f.Noted = append(f.Noted, field.name+": per-method gRPC counters are not supported")
 			}
 		}
 		if !c.GetEmitFilterState() {

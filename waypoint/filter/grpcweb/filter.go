@@ -111,7 +111,7 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // refuse is the answer to a request whose body is no base64.
 func refuse(details string) error {
 	return &filter.Reply{Status: http.StatusBadRequest, Body: "Bad gRPC-web request, invalid base64 data.", Details: details,
-		Cause: failures.BadRequest, Why: "its body is not in base64"}
+		Cause: failures.BadRequest, Why: "the request body is not valid base64"}
 }
 
 // nothing is a body that nobody gets.

@@ -125,7 +125,7 @@ func mutable(name string) error {
 	case name == "host" || consult.Framing(name):
 		return errors.New("this header may not be changed")
 	case !consult.Valid(name, ""):
-		return errors.New("not the name of a header")
+		return errors.New("invalid header name")
 	}
 	return nil
 }

@@ -46,7 +46,7 @@ func HTTP() filter.Compiler[filter.HTTP] {
 	})
 	return filter.WithRoutes(out, func(c *configv3.Config) (any, error) {
 		if len(c.GetRequestRules())+len(c.GetResponseRules()) == 0 {
-			return nil, errors.New("neither request_rules nor response_rules are set")
+			return nil, errors.New("request_rules or response_rules is required")
 		}
 		return compile(c)
 	})
@@ -83,13 +83,13 @@ func compileRule(c *configv3.Config_Rule) (rule, error) {
 	r := rule{header: strings.ToLower(c.GetHeader()), cookie: c.GetCookie(), remove: c.GetRemove()}
 	switch {
 	case (r.header == "") == (r.cookie == ""):
-		return r, errors.New("one of header and cookie has to be set")
+		return r, errors.New("exactly one of header and cookie must be set")
 	case r.cookie != "" && r.remove:
 		return r, errors.New("remove: a cookie cannot be removed")
 	case c.GetOnHeaderPresent() == nil && c.GetOnHeaderMissing() == nil:
-		return r, errors.New("neither on_header_present nor on_header_missing is set")
+		return r, errors.New("on_header_present or on_header_missing is required")
 	case c.GetOnHeaderMissing() != nil && c.GetOnHeaderMissing().GetValue() == "":
-		return r, errors.New("on_header_missing: it has no value")
+		return r, errors.New("on_header_missing: value is required")
 	}
 	var err error
 	if r.present, err = compileEntry(c.GetOnHeaderPresent()); err != nil {
@@ -107,7 +107,7 @@ func compileEntry(c *configv3.Config_KeyValuePair) (*entry, error) {
 	e.namespace = cmp.Or(c.GetMetadataNamespace(), namespace)
 	if rewrite := c.GetRegexValueRewrite(); rewrite != nil {
 		if e.value != "" {
-			return nil, errors.New("value and regex_value_rewrite do not go together")
+			return nil, errors.New("value and regex_value_rewrite may not both be set")
 		}
 		var err error
 		if e.rewrite, err = regexp.Compile(rewrite.GetPattern().GetRegex()); err != nil {

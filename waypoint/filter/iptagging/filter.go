@@ -25,7 +25,7 @@ import (
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 	return filter.Counting(func(base string, name filter.Named, c *tagv3.IPTagging) (filter.HTTP, error) {
 		if c.GetIpTagsDatasource() != nil || len(c.GetIpTags()) == 0 {
-			return nil, errors.New("ip_tags: there must be some; those of a file are of Envoy's container")
+			return nil, errors.New("ip_tags: must not be empty; reading tags from a file is not supported")
 		}
 		base += "ip_tagging."
 		f := &httpFilter{

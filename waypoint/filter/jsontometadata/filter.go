@@ -48,7 +48,7 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 			return nil, fmt.Errorf("response_rules.%w", err)
 		}
 		if f.request == nil && f.response == nil {
-			return nil, errors.New("neither request_rules nor response_rules are set")
+			return nil, errors.New("request_rules or response_rules is required")
 		}
 		return f, nil
 	})
@@ -96,9 +96,9 @@ func compile(c *jsonv3.JsonToMetadata_MatchRules, stats *metrics.Stats, base str
 		}
 		switch {
 		case one.present == nil && one.missing == nil && one.wrong == nil:
-			return nil, fmt.Errorf("rules[%d]: neither on_present, on_missing nor on_error is set", i)
+			return nil, fmt.Errorf("rules[%d]: on_present, on_missing or on_error is required", i)
 		case one.missing != nil && one.missing.GetValue() == nil, one.wrong != nil && one.wrong.GetValue() == nil:
-			return nil, fmt.Errorf("rules[%d]: on_missing and on_error need a value", i)
+			return nil, fmt.Errorf("rules[%d]: on_missing and on_error require a value", i)
 		}
 		s.rules = append(s.rules, one)
 	}

@@ -168,13 +168,13 @@ func TestWaitingForKeys(t *testing.T) {
 
 // After a fetch that failed, the server is left alone for a second. It is a problem until it answers again.
 func TestServerOfKeysFails(t *testing.T) {
-	for status, want := range map[int]string{http.StatusNotFound: "HTTP status 404", http.StatusOK: "what it answers are no keys: not a JSON object", 0: "deadline"} {
+	for status, want := range map[int]string{http.StatusNotFound: "HTTP status 404", http.StatusOK: "response is not a valid JWKS: not a JSON object", 0: "deadline"} {
 		play(t, func(t *testing.T, s *scene) {
 			f := s.filter(t, fromServer(""), "")
 			s.says(status, "sorry")
 			x := New("GET", "/", s.token)
 			f.Request(x)
-			if r := x.TakeReply(); r.Cause != failures.TokenKeysMissing || r.Why != `the waypoint got none from http://keys.example/keys?a=1; issuer "me"` {
+			if r := x.TakeReply(); r.Cause != failures.TokenKeysMissing || r.Why != `the waypoint could not fetch the JWKS from http://keys.example/keys?a=1; issuer "me"` {
 				t.Errorf("%v: %s", r.Cause, r.Why)
 			}
 			if p := s.services.Problems(); len(p) != 1 || p[0].Serves != problems.Nobody || !strings.Contains(p[0].Error, want) {

@@ -53,7 +53,7 @@ func parseKeys(text []byte) (*keySet, error) {
 	}
 	list, ok := field.GetKind().(*structpb.Value_ListValue)
 	if !ok {
-		return nil, errors.New("[keys] is no list")
+		return nil, errors.New("[keys] is not an array")
 	}
 	set := &keySet{}
 	var errs []error
@@ -75,12 +75,12 @@ func parseKeys(text []byte) (*keySet, error) {
 func parseKey(s *structpb.Struct) (k key, err error) {
 	var ok bool
 	if k.keyType, ok = stringOf(s, "kty"); !ok || k.keyType == "" {
-		return k, errors.New("no kty")
+		return k, errors.New("kty is missing")
 	}
 	k.id, _ = stringOf(s, "kid")
 	k.alg, _ = stringOf(s, "alg")
 	if k.curve, ok = stringOf(s, "crv"); !ok {
-		return k, errors.New("crv is no text")
+		return k, errors.New("crv is not a string")
 	}
 	a, known := algorithms[k.alg]
 	if k.keyType == "EC" && k.curve == "" { // Envoy does without it
@@ -90,7 +90,7 @@ func parseKey(s *structpb.Struct) (k key, err error) {
 		}
 	}
 	if k.alg != "" && (!known || a.keyType != k.keyType || a.curve != "" && a.curve != k.curve) {
-		return k, fmt.Errorf("algorithm %q is not for keys of type %q, %q", k.alg, k.keyType, k.curve)
+		return k, fmt.Errorf("algorithm %q does not match key type %q and curve %q", k.alg, k.keyType, k.curve)
 	}
 	bare := map[string]string{"kty": k.keyType, "crv": k.curve}
 	for _, name := range []string{"n", "e", "x", "y", "k"} {
@@ -107,7 +107,7 @@ func parseKey(s *structpb.Struct) (k key, err error) {
 		return k, err
 	}
 	if secret, ok := jwk.Key.([]byte); ok && len(secret) == 0 || !ok && !jwk.Valid() {
-		return k, errors.New("not valid")
+		return k, errors.New("invalid key")
 	}
 	k.public = jwk.Key
 	return k, nil
@@ -119,7 +119,7 @@ func parseCertificates(doc *structpb.Struct) (*keySet, error) {
 	for id, v := range doc.Fields {
 		block, _ := pem.Decode([]byte(v.GetStringValue()))
 		if id == "" || block == nil || block.Type != "CERTIFICATE" {
-			return nil, errors.New("no field [keys]")
+			return nil, errors.New("field [keys] is missing")
 		}
 		c, err := x509.ParseCertificate(block.Bytes)
 		if err != nil {
@@ -132,7 +132,7 @@ func parseCertificates(doc *structpb.Struct) (*keySet, error) {
 		set.keys = append(set.keys, key{id: id, algorithm: algorithm{keyType: "RSA"}, public: public})
 	}
 	if len(set.keys) == 0 {
-		return nil, errors.New("no field [keys]")
+		return nil, errors.New("field [keys] is missing")
 	}
 	return set, nil
 }

@@ -39,7 +39,7 @@ func newOutput(c *jwtv3.JwtProvider) (o output, notes []string) {
 	name := func(field, s string) (string, bool) {
 		s = strings.ToLower(s)
 		if !consult.Sendable(s, "") {
-			notes = append(notes, fmt.Sprintf("%s: %q can't be set", field, s))
+			notes = append(notes, fmt.Sprintf("%s: header %q cannot be set", field, s))
 			return "", false
 		}
 		if !slices.Contains(o.names, s) {

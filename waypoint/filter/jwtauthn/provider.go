@@ -96,9 +96,9 @@ func newProvider(c *jwtv3.JwtProvider, m *memory) (p *provider, notes []string, 
 			return nil, nil, fmt.Errorf("local_jwks: %w", err)
 		}
 		if p.local, err = parseKeys(text); err != nil { // requests without a token go on
-			notes = append(notes, "local_jwks: every token is refused: "+err.Error())
+			notes = append(notes, "local_jwks: all tokens will be rejected: "+err.Error())
 		} else if why := p.local.unfetched(); why != "" {
-			notes = append(notes, "every token of issuer "+strconv.Quote(p.issuer)+" is refused: "+why)
+			notes = append(notes, "local_jwks: all tokens from issuer "+strconv.Quote(p.issuer)+" will be rejected: "+why)
 		}
 	}
 	return p, notes, nil
@@ -198,7 +198,7 @@ func (p *provider) keys(c *check) (*keySet, status) {
 	}
 	set, err := p.remote.keys(c.x, c.now, c.f.counts)
 	if err != nil {
-		c.unfetched = "the waypoint got none from " + p.remote.scheme + "://" + p.remote.authority + p.remote.path
+		c.unfetched = "the waypoint could not fetch the JWKS from " + p.remote.scheme + "://" + p.remote.authority + p.remote.path
 	}
 	return set, c.fetchStatus(err)
 }

@@ -49,7 +49,7 @@ type source struct {
 func newSource(c *jwtv3.RemoteJwks) (s source, err error) {
 	at, err := url.Parse(c.GetHttpUri().GetUri())
 	if err != nil || at.Host == "" || at.Scheme != "http" && at.Scheme != "https" {
-		return s, fmt.Errorf("http_uri.uri: %q is no URL of a server", c.GetHttpUri().GetUri())
+		return s, fmt.Errorf("http_uri.uri: %q is not a valid server URL", c.GetHttpUri().GetUri())
 	}
 	s = source{
 		cluster: c.GetHttpUri().GetCluster(), scheme: at.Scheme, authority: at.Host, path: at.RequestURI(),
@@ -103,7 +103,7 @@ func (r *remote) keys(x *filter.Exchange, now time.Time, c *counts) (*keySet, er
 	return nil, errNoKeys
 }
 
-var errNoKeys = errors.New("there are no keys")
+var errNoKeys = errors.New("JWKS is not available")
 
 // newer returns keys that came after those which lack a token's key. nil: there are none.
 func (r *remote) newer(x *filter.Exchange, than *keySet, now time.Time, c *counts) (*keySet, error) {
@@ -149,7 +149,7 @@ func (r *remote) run(c *counts) {
 		r.latest.Store(l)
 	}
 	if known || !r.background {
-		r.services.Note("the server of keys for tokens", r.cluster, true, err)
+		r.services.Note("the JWKS endpoint", r.cluster, true, err)
 	}
 	c.fetched(err)
 	next := r.pause
@@ -197,7 +197,7 @@ func (r *remote) ask(ctx context.Context) (*fetched, error) {
 	}
 	set, err := parseKeys(body)
 	if err != nil {
-		return nil, fmt.Errorf("cluster %q: what it answers are no keys: %w", r.cluster, err)
+		return nil, fmt.Errorf("cluster %q: response is not a valid JWKS: %w", r.cluster, err)
 	}
 	now := time.Now()
 	early := min(max(renewal, r.life/10), r.life/2)

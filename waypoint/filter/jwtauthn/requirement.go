@@ -54,9 +54,9 @@ func (f *httpFilter) compileRequirement(c *jwtv3.JwtRequirement) (r requirement,
 	case *jwtv3.JwtRequirement_RequiresAny:
 		return f.compileAny(t.RequiresAny.GetRequirements())
 	case *jwtv3.JwtRequirement_ExtractOnlyWithoutValidation:
-		return r, errors.New("extract_only_without_validation: policies would believe tokens that nobody has verified")
+		return r, errors.New("extract_only_without_validation: not supported, because policies would trust unverified tokens")
 	}
-	return r, fmt.Errorf("%T: is not known", c.GetRequiresType())
+	return r, fmt.Errorf("unsupported requirement type %T", c.GetRequiresType())
 }
 
 func (f *httpFilter) requireProvider(name string, only []string) (requirement, error) {

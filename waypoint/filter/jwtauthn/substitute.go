@@ -26,9 +26,9 @@ func (s *keySet) unfetched() string {
 	modulus := k.N.Bytes()
 	switch server, old := strings.CutPrefix(string(modulus), unfetchedPrefix); {
 	case old && server != "":
-		return "istiod could not fetch them from " + server
+		return "istiod could not fetch the JWKS from " + server
 	case old || fmt.Sprintf("%x", sha256.Sum256(modulus)) == discardedKey:
-		return "istiod could not fetch them"
+		return "istiod could not fetch the JWKS"
 	}
 	return ""
 }

@@ -8,8 +8,8 @@ import (
 // What older releases of istiod send in the place of keys that they could not fetch has the URL in it. e2e/trouble has what a real istiod sends.
 func TestKeysThatIstiodCouldNotFetch(t *testing.T) {
 	for modulus, want := range map[string]string{
-		unfetchedPrefix + "https://accounts.example/keys": "istiod could not fetch them from https://accounts.example/keys",
-		unfetchedPrefix:                 "istiod could not fetch them",
+		unfetchedPrefix + "https://accounts.example/keys": "istiod could not fetch the JWKS from https://accounts.example/keys",
+		unfetchedPrefix:                 "istiod could not fetch the JWKS",
 		"the modulus of somebody's key": "",
 	} {
 		set, err := parseKeys([]byte(`{"keys":[{"e":"AQAB","kid":"abc","kty":"RSA","n":"` + base64.RawURLEncoding.EncodeToString([]byte(modulus)) + `"}]}`))
@@ -31,7 +31,7 @@ func TestKeyThatIstiodHasDiscarded(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if set.unfetched() != "istiod could not fetch them" {
+	if set.unfetched() != "istiod could not fetch the JWKS" {
 		t.Errorf("%s", set.unfetched())
 	}
 }

@@ -119,8 +119,8 @@ func TestKeysThatAreOfNoUse(t *testing.T) {
 		members map[string]any
 		want    string
 	}{
-		{"RS256", map[string]any{"alg": "RSA-OAEP"}, `algorithm "RSA-OAEP" is not for keys of type "RSA"`},
-		{"RS256", map[string]any{"alg": "HS256"}, `algorithm "HS256" is not for keys of type "RSA"`},
+		{"RS256", map[string]any{"alg": "RSA-OAEP"}, `algorithm "RSA-OAEP" does not match key type "RSA"`},
+		{"RS256", map[string]any{"alg": "HS256"}, `algorithm "HS256" does not match key type "RSA"`},
 		{"RS256", map[string]any{"n": nil}, "missing n/e values"},
 		{"RS256", map[string]any{"e": "AA"}, "bad e value"},
 		{"HS256", map[string]any{"k": "="}, "keys[0]: "},
@@ -186,7 +186,7 @@ func TestWhyATokenIsRefused(t *testing.T) {
 	for token, want := range map[string]string{
 		w.sign(t, "HS256", `{"iss":"me"}`):            `Jwks doesn't have key to match kid or alg from Jwt; issuer "me"`,
 		w.sign(t, "HS256", `{"iss":"me","exp":1}`):    `Jwt is expired since 1970-01-01 00:00:01 UTC; issuer "me"`,
-		w.sign(t, "HS256", `{"iss":"me","nbf":1e18}`): `Jwt not yet valid, only from 36812-02-20 00:36:16 UTC; issuer "me"`, // dates end there
+		w.sign(t, "HS256", `{"iss":"me","nbf":1e18}`): `Jwt not yet valid, valid from 36812-02-20 00:36:16 UTC; issuer "me"`, // dates end there
 	} {
 		x := New("GET", "/", bearer(token))
 		f.Request(x)

@@ -19,7 +19,7 @@ func (c *check) why(s status) (failures.Cause, string) {
 		case expired:
 			said += " since " + date(t.expires)
 		case notYetValid:
-			said += ", only from " + date(t.notBefore)
+			said += ", valid from " + date(t.notBefore)
 		case wrongAudience:
 			said += fmt.Sprintf(": %q", strings.Join(t.audiences[:min(len(t.audiences), 3)], ","))
 		}

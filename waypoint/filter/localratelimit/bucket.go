@@ -22,7 +22,7 @@ type size struct {
 func newSize(c *typev3.TokenBucket) (size, error) {
 	interval := c.GetFillInterval().AsDuration()
 	if interval < shortestFill {
-		return size{}, errors.New("token_bucket.fill_interval: must be 50ms at least")
+		return size{}, errors.New("token_bucket.fill_interval: must be at least 50ms")
 	}
 	perFill := float64(setting.Or(c.GetTokensPerFill(), 1))
 	return size{max: float64(c.GetMaxTokens()), rate: perFill / float64(interval)}, nil

@@ -69,7 +69,7 @@ func compiler(o proxy.Parts, now func() time.Duration, draw func(n uint64) uint6
 			return nil, err
 		}
 		if here.plan.all == nil { // as in Envoy
-			return nil, errors.New("token_bucket: must be set at a route")
+			return nil, errors.New("token_bucket: is required in per-route configuration")
 		}
 		return here, nil
 	}
@@ -101,7 +101,7 @@ type settings struct {
 
 func (s *source) compile(at string, c *localv3.LocalRateLimit) (*settings, error) {
 	if c.GetLocalClusterRateLimit() != nil {
-		return nil, errors.New("local_cluster_rate_limit: not supported; each waypoint counts for itself")
+		return nil, errors.New("local_cluster_rate_limit: not supported; each waypoint replica has its own token bucket")
 	}
 	counter := func(name string) *metrics.Counter {
 		return s.Stats.EnvoyCounter(c.GetStatPrefix() + ".http_local_rate_limit." + name)
@@ -142,7 +142,7 @@ func (s *source) compile(at string, c *localv3.LocalRateLimit) (*settings, error
 func (s *settings) parts(c *localv3.LocalRateLimit, o route.Options) error {
 	for i, l := range c.GetRateLimits() {
 		if l.GetHitsAddend().GetIsNegativeHits() { // as in Envoy
-			return fmt.Errorf("rate_limits[%d].hits_addend.is_negative_hits: only a rate limit service takes requests back", i)
+			return fmt.Errorf("rate_limits[%d].hits_addend.is_negative_hits: only supported with a global rate limit service", i)
 		}
 	}
 	var notes [3][]string

@@ -48,7 +48,7 @@ func (p *plan) addLimits(list []*ratelimitv3.LocalRateLimitDescriptor) error {
 		}
 		key := string(appendKey(nil, l.entries))
 		if _, twice := p.exact[key]; twice {
-			return fmt.Errorf("descriptors[%d]: these entries are there twice", i)
+			return fmt.Errorf("descriptors[%d]: duplicate descriptor entries", i)
 		}
 		p.exact[key] = i // a wildcard, too, so that it is found when it comes again; no request has such a value
 		if l.wild {

@@ -58,5 +58,5 @@ func (f *connections) Connect(c *filter.Conn) *filter.Denial {
 		return nil
 	}
 	f.limited.Inc()
-	return &filter.Denial{Details: "local_ratelimit_close_over_limit", Cause: failures.RateLimited, Why: "more connections come than the filter " + f.Name() + " allows"}
+	return &filter.Denial{Details: "local_ratelimit_close_over_limit", Cause: failures.RateLimited, Why: "the connection rate exceeds the limit of filter " + f.Name()}
 }

@@ -68,8 +68,8 @@ func text(s string) string { return strings.Clone(s[:min(len(s), longestText)]) 
 
 // messages are those of the log: for a connection and for a request, enforced and as a dry run.
 var messages = [2][2]string{
-	{"connection denied", "connection would be denied by a dry run"},
-	{"request denied", "request would be denied by a dry run"},
+	{"connection denied", "connection would be denied by a dry-run policy"},
+	{"request denied", "request would be denied by a dry-run policy"},
 }
 
 // tell writes down a denial. set gives the reason if it is not known yet.

@@ -138,7 +138,7 @@ func TestDryRunIsTold(t *testing.T) {
 	if f.Request(x) != filter.Continue || x.Record.Authz.Verdict != nil {
 		t.Errorf("%+v", x.Record.Authz)
 	}
-	if got := strings.Join(l.lines(t), "\n"); !strings.Contains(got, `msg="request would be denied by a dry run" request="GET /"`) ||
+	if got := strings.Join(l.lines(t), "\n"); !strings.Contains(got, `msg="request would be denied by a dry-run policy" request="GET /"`) ||
 		!strings.Contains(got, `reason="DENY policy shop/no-admin rules[2] matches: method is \"GET\""`) {
 		t.Error(got)
 	}
@@ -156,7 +156,7 @@ func TestDeniedConnectionIsTold(t *testing.T) {
 	if got := fields(&c.Authz); got != "none||ALLOW|denied|"+why {
 		t.Error(got)
 	}
-	if got := strings.Join(l.lines(t), "\n"); got != `level=INFO msg="connection denied" source=`+Principal+` policy=none reason="`+why+`; the port counts as TCP, where policies see no methods, paths or headers" destination=10.96.0.10:80` {
+	if got := strings.Join(l.lines(t), "\n"); got != `level=INFO msg="connection denied" source=`+Principal+` policy=none reason="`+why+`; the port is treated as TCP, so policies cannot match methods, paths or headers" destination=10.96.0.10:80` {
 		t.Error(got)
 	}
 }

@@ -47,14 +47,14 @@ func (f *networkFilter) ReadsServerName() bool { return f.serverName }
 func (f *networkFilter) Notes() []string {
 	notes := slices.Clone(f.Filter.Notes)
 	if f.Shadow != nil && f.ShadowRulesStatPrefix != markPrefix {
-		notes = append(notes, "shadow rules: results are counted, but logs do not have them as dynamic metadata")
+		notes = append(notes, "shadow rules: results are counted in metrics but are not available to access logs as dynamic metadata")
 	}
 	return notes
 }
 
 // takenAsTCP tells whoever has a policy about methods why it denies all connections: istiod leaves such rules out of what allows, and makes rules that deny
 // without them.
-const takenAsTCP = "; the port counts as TCP, where policies see no methods, paths or headers"
+const takenAsTCP = "; the port is treated as TCP, so policies cannot match methods, paths or headers"
 
 // Connect decides.
 func (f *networkFilter) Connect(c *filter.Conn) *filter.Denial {

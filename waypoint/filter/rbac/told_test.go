@@ -39,7 +39,7 @@ func TestVerdictOfAService(t *testing.T) {
 		{true, false, "it says yes", "shop/opa||CUSTOM|allowed|it says yes", "allowed enforced", "", ""},
 		{true, true, "it says yes", "", "allowed dry_run", "", ""},
 		{false, false, "it says no", "shop/opa||CUSTOM|denied|it says no", "denied enforced", "denied", "it says no"},
-		{false, true, "it says no", "", "denied dry_run", "would be denied by a dry run", "it says no"},
+		{false, true, "it says no", "", "denied dry_run", "would be denied by a dry-run policy", "it says no"},
 		{false, false, "", "shop/opa||CUSTOM|denied|CUSTOM policy shop/opa matches", "denied enforced", "denied", "CUSTOM policy shop/opa matches"},
 	} {
 		for subject, asked := range map[string]string{"request": `request="GET /" host=shop.example `, "connection": ""} {

@@ -113,7 +113,7 @@ func compileOne(v *commonv3.FilterStateValue, o format.Options) (entry, error) {
 		e.truth = true
 	case !stringFactories[factory]:
 		if v.GetFactoryKey() == "" {
-			return e, fmt.Errorf("object_key: %q has no factory that is supported; set factory_key", e.key)
+			return e, fmt.Errorf("object_key: %q has no supported factory; set factory_key", e.key)
 		}
 		return e, fmt.Errorf("factory_key: %q is not supported", factory)
 	}

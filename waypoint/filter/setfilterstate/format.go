@@ -26,7 +26,7 @@ func compileFormat(s *corev3.SubstitutionFormatString, o format.Options) (*forma
 	case *corev3.SubstitutionFormatString_JsonFormat:
 		return nil, errors.New("json_format: not supported; use text_format_source")
 	default:
-		return nil, errors.New("neither text_format nor text_format_source is set")
+		return nil, errors.New("text_format or text_format_source is required")
 	}
 	return format.Compile(text, o)
 }

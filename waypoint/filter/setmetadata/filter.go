@@ -29,7 +29,7 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 		}
 		for i, m := range c.GetMetadata() {
 			if m.GetTypedValue() != nil {
-				f.Noted = append(f.Noted, fmt.Sprintf("metadata[%d].typed_value: nothing here reads typed metadata", i))
+				f.Noted = append(f.Noted, fmt.Sprintf("metadata[%d].typed_value: typed metadata is not supported and is ignored", i))
 				continue
 			}
 			f.entries = append(f.entries, m)

@@ -53,7 +53,7 @@ func (h *host) compiler() filter.Compiler[filter.HTTP] {
 			if !failsOpen(c.GetConfig()) {
 				return nil, err
 			}
-			a := newAbsent(name, err.Error()+"; by its failure policy, FAIL_OPEN, all pass without it")
+			a := newAbsent(name, err.Error()+"; the failure policy is FAIL_OPEN, so requests skip the plugin")
 			var waits *waitError
 			if errors.As(err, &waits) {
 				a.pending = waits.pending
@@ -94,9 +94,9 @@ func (h *host) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, error)
 		return &bridge{last, pending}, nil
 	case got == nil:
 		pending.Holds = true
-		return nil, &waitError{errors.New("its module is being fetched"), pending}
+		return nil, &waitError{errors.New("the module is still being fetched"), pending}
 	case got.err != nil:
-		return nil, &waitError{fmt.Errorf("its module cannot be had: %w", got.err), pending}
+		return nil, &waitError{fmt.Errorf("failed to fetch the module: %w", got.err), pending}
 	}
 	p, err := newPlugin(h, got.module, called(name, c), c)
 	if err != nil {
@@ -131,7 +131,7 @@ type bridge struct {
 func (b *bridge) Pending() *filter.Pending { return b.pending }
 
 func (b *bridge) Notes() []string {
-	return append(b.httpFilter.Notes(), "the plugin from before serves while its new module is being fetched")
+	return append(b.httpFilter.Notes(), "the previous version of the plugin stays active while the new module is being fetched")
 }
 
 // httpFilter is a plugin's place in chains.
@@ -180,9 +180,9 @@ func (h *host) extension(name, extension string, plugin *wasmv3.PluginConfig) (f
 		names = append(names, e.Name())
 	}
 	if len(names) == 0 {
-		return nil, fmt.Errorf("there is no extension %q: this waypoint has none compiled in", extension)
+		return nil, fmt.Errorf("unknown extension %q: this binary has no compiled-in extensions", extension)
 	}
-	return nil, fmt.Errorf("there is no extension %q: this waypoint has %s", extension, strings.Join(names, ", "))
+	return nil, fmt.Errorf("unknown extension %q: this binary includes %s", extension, strings.Join(names, ", "))
 }
 
 // Network returns the compiler of network plugins, which do not run here.
@@ -194,9 +194,9 @@ func Network() filter.Compiler[filter.Network] {
 				return nil, fmt.Errorf("configuration is a %T, not a Wasm", config)
 			}
 			if !failsOpen(c.GetConfig()) {
-				return nil, fmt.Errorf("plugin %q: Wasm does not run for TCP here, and its failure policy lets nobody pass without it", called(name, c.GetConfig()))
+				return nil, fmt.Errorf("plugin %q: TCP Wasm plugins are not supported, and the failure policy is not FAIL_OPEN, so connections are rejected", called(name, c.GetConfig()))
 			}
-			return newAbsent(name, fmt.Sprintf("plugin %q: Wasm does not run for TCP here; by its failure policy, FAIL_OPEN, all pass without it", called(name, c.GetConfig()))), nil
+			return newAbsent(name, fmt.Sprintf("plugin %q: TCP Wasm plugins are not supported; the failure policy is FAIL_OPEN, so connections skip the plugin", called(name, c.GetConfig()))), nil
 		},
 	}
 }

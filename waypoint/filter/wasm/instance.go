@@ -68,7 +68,7 @@ const maxWork = maxPages << 16
 // callCost is what each function of the host counts as by itself: a call may use some 65,000 of them.
 const callCost = 1 << 10
 
-var errTooMuch = errors.New("it has asked too much of the proxy: is there a loop without end?")
+var errTooMuch = errors.New("plugin made too many host calls, possibly in an infinite loop")
 
 // spend counts work of the host's. When that is too much it ends the call: the runtime makes an error of a panic.
 func (in *instance) spend(bytes int) {
@@ -151,7 +151,7 @@ func (in *instance) load() error {
 		}
 	}
 	if in.slices == nil || in.memory == nil || in.alloc == nil {
-		return errors.New("it is no plugin for proxies: it has no function proxy_on_memory_allocate")
+		return errors.New("not a Proxy-Wasm module: it does not export proxy_on_memory_allocate")
 	}
 	defer func() { in.on[onVMStart], in.on[onConfigure] = nil, nil }() // once is all
 	return in.begin()
@@ -193,7 +193,7 @@ func (in *instance) begin() error {
 	}
 	in.config, in.configOf = nil, 0
 	if err == nil && ok == 0 && in.p.module.has[onConfigure] {
-		return errors.New("it does not take its configuration")
+		return errors.New("plugin rejected its configuration")
 	}
 	return err
 }
@@ -229,7 +229,7 @@ func (in *instance) explain(err error) error {
 	}
 	text, _, _ := strings.Cut(err.Error(), "\n")
 	if in.slices != nil && int32(in.slices.Get()) <= 0 { //nolint:gosec // it is an i32
-		return fmt.Errorf("it computed for too long: is there a loop without end? (%s)", text)
+		return fmt.Errorf("plugin exceeded its execution limit, possibly in an infinite loop (%s)", text)
 	}
 	return errors.New(text)
 }

@@ -48,7 +48,7 @@ func defineMetric(in *instance, a []uint64) result {
 	}
 	if c.size += len(name) + entry; c.size > maxNames {
 		c.size -= len(name) + entry
-		in.p.mistake(errors.New("the names of all plugins' metrics have more than 1 MiB"))
+		in.p.mistake(errors.New("total size of plugin metric names exceeds 1 MiB"))
 		return statusInternalFailure
 	}
 	switch a[0] {

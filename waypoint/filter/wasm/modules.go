@@ -68,9 +68,9 @@ func compileModule(bytes []byte) (*module, error) {
 		m.old = true
 	case "0_2_0", "0_2_1":
 	case "":
-		return fail(errors.New("it is no plugin for proxies: it has no proxy_abi_version"))
+		return fail(errors.New("not a Proxy-Wasm module: it does not export proxy_abi_version"))
 	default:
-		return fail(fmt.Errorf("it is for version %s of the ABI; 0.1.0 to 0.2.1 are known", strings.ReplaceAll(version, "_", ".")))
+		return fail(fmt.Errorf("unsupported Proxy-Wasm ABI version %s: versions 0.1.0 to 0.2.1 are supported", strings.ReplaceAll(version, "_", ".")))
 	}
 	for _, name := range []string{"wasi_snapshot_preview1", "wasi_unstable"} {
 		b := m.runtime.NewHostModuleBuilder(name)
@@ -113,11 +113,11 @@ func (h *host) source(c *wasmv3.VmConfig) (s fetch.Source, inline []byte, err er
 		return s, []byte(local.GetInlineString()), nil
 	case local.GetFilename() != "":
 		if inline, err = readFile(local.GetFilename()); err != nil {
-			err = fmt.Errorf("its module cannot be read: %w", err)
+			err = fmt.Errorf("failed to read the module: %w", err)
 		}
 		return s, inline, err
 	case remote.GetHttpUri().GetUri() == "":
-		return s, nil, errors.New("vm_config.code: there is none")
+		return s, nil, errors.New("vm_config.code: is required")
 	}
 	env := c.GetEnvironmentVariables().GetKeyValues()
 	s = fetch.Source{URL: remote.GetHttpUri().GetUri(), SHA256: remote.GetSha256(), Timeout: remote.GetHttpUri().GetTimeout().AsDuration()}
@@ -126,7 +126,7 @@ func (h *host) source(c *wasmv3.VmConfig) (s fetch.Source, inline []byte, err er
 	}
 	if ref, ok := env[pullSecret]; ok {
 		if s.PullSecret = h.Secrets.find(ref); s.PullSecret == "" {
-			return s, nil, errors.New("its image pull secret is not there")
+			return s, nil, errors.New("image pull secret is missing")
 		}
 	}
 	return s, nil, nil
@@ -140,7 +140,7 @@ func readFile(name string) ([]byte, error) {
 	defer func() { _ = f.Close() }()
 	out, err := io.ReadAll(io.LimitReader(f, fetch.MaxBytes+1))
 	if err == nil && len(out) > fetch.MaxBytes {
-		err = fmt.Errorf("%s is longer than %d MiB", name, fetch.MaxBytes>>20)
+		err = fmt.Errorf("%s is larger than %d MiB", name, fetch.MaxBytes>>20)
 	}
 	return out, err
 }
@@ -180,9 +180,9 @@ func (h *host) fetch(name string, s fetch.Source, inline []byte, to weak.Pointer
 			return
 		}
 		if got.err != nil {
-			h.Log.Error("the module of a Wasm plugin cannot be had", "plugin", name, "url", s.URL, "err", got.err, "again_in", pause)
+			h.Log.Error("failed to fetch the Wasm plugin's module", "plugin", name, "url", s.URL, "err", got.err, "again_in", pause)
 		} else {
-			h.Log.Info("the module of a Wasm plugin is there", "plugin", name, "url", s.URL, "bytes", len(bytes), "took", time.Since(began).Round(time.Millisecond))
+			h.Log.Info("fetched the Wasm plugin's module", "plugin", name, "url", s.URL, "bytes", len(bytes), "took", time.Since(began).Round(time.Millisecond))
 		}
 		if old := l.state.Swap(got); old == nil || got.err == nil || old.err.Error() != got.err.Error() {
 			l.tries.Add(1)

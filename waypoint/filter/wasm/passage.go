@@ -193,7 +193,7 @@ func (b *passage) show(piece []byte, last bool) error {
 	case paused && len(b.held) <= maxHeld:
 		b.wake = s.news(b.which)
 	case paused:
-		r := consult.TooLong("the Wasm plugin " + s.f.plugin.name + " wants to see its body, which is longer than 1 MiB")
+		r := consult.TooLong("Wasm plugin " + s.f.plugin.name + " needs the whole body, which exceeds the 1 MiB buffer limit")
 		return &r
 	default:
 		b.release()

@@ -158,7 +158,7 @@ func (p *plugin) add() error {
 func (p *plugin) addLocked() (*instance, error) {
 	select {
 	case <-p.over:
-		return nil, errors.New("nothing uses it any more")
+		return nil, errors.New("plugin is no longer in use")
 	default:
 	}
 	in, err := newInstance(p)
@@ -190,14 +190,14 @@ func (p *plugin) mistake(err error) {
 	p.h.Stats.Counter("wasm.failed").Inc()
 	now := time.Now().Unix()
 	if last := p.logged.Load(); last != now && p.logged.CompareAndSwap(last, now) {
-		p.log.Error("a Wasm plugin has failed at a request", "err", err)
+		p.log.Error("Wasm plugin failed while handling a request", "err", err)
 	}
 }
 
 // unimplemented notes that the plugin has called something that is not here.
 func (p *plugin) unimplemented(function string) {
 	if _, known := p.module.missed.LoadOrStore(function, true); !known {
-		p.log.Warn("the plugin asks for what is not here", "function", function)
+		p.log.Warn("Wasm plugin called an unimplemented host function", "function", function)
 		p.module.misses.Add(1)
 		p.h.changed()
 	}
@@ -206,7 +206,7 @@ func (p *plugin) unimplemented(function string) {
 // notes are what the plugin has asked for in vain.
 func (m *module) notes() (out []string) {
 	m.missed.Range(func(key, _ any) bool {
-		out = append(out, fmt.Sprintf("the plugin has called %s, which is not implemented", key))
+		out = append(out, fmt.Sprintf("the plugin called %s, which is not implemented", key))
 		return true
 	})
 	slices.Sort(out)

@@ -196,7 +196,7 @@ func TestAddedTrailer(t *testing.T) {
 // A plugin that panics, loops or grows ends its own request as its policy says, soon, and others go on.
 func TestTrouble(t *testing.T) {
 	f, log := start(t, "")
-	for do, want := range map[string]string{"panic": "unreachable", "loop": "too long", "grow": "unreachable"} {
+	for do, want := range map[string]string{"panic": "unreachable", "loop": "exceeded its execution limit", "grow": "unreachable"} {
 		other := filtertest.New("GET", "/", "x-do: response")
 		f.Request(other)
 		x := filtertest.New("GET", "/", "x-do: "+do)
@@ -229,11 +229,11 @@ func TestTrouble(t *testing.T) {
 
 func TestRefusedConfiguration(t *testing.T) {
 	_, err := compiled(t, HTTP(Options{}), "wasm", file(t, "plugin.wasm", "refuse"))
-	if err == nil || !strings.Contains(err.Error(), "does not take its configuration") {
+	if err == nil || !strings.Contains(err.Error(), "rejected its configuration") {
 		t.Error(err)
 	}
 	_, err = compiled(t, HTTP(Options{}), "wasm", file(t, "rust/src/lib.rs", ""))
-	if err == nil || !strings.Contains(err.Error(), "no WebAssembly") {
+	if err == nil || !strings.Contains(err.Error(), "not a WebAssembly") {
 		t.Error(err)
 	}
 }

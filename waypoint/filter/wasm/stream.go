@@ -53,7 +53,7 @@ const (
 	response
 )
 
-var errBroken = errors.New("its instance has ended, with what it knew of the request")
+var errBroken = errors.New("the plugin instance terminated and lost the request's state")
 
 // join gives the request a context in an instance that the caller is inside of.
 func (s *stream) join(in *instance) error {
@@ -300,14 +300,14 @@ func (s *stream) failed(err error) *filter.Reply {
 	}
 	return &filter.Reply{
 		Status: http.StatusServiceUnavailable, Details: "wasm_fail_stream", GRPC: telemetry.GRPC(14), Cause: failures.FilterFailed,
-		Why: "the Wasm plugin " + f.plugin.name + " has failed: " + err.Error(),
+		Why: "Wasm plugin " + f.plugin.name + " failed: " + err.Error(),
 	}
 }
 
 // answered is the reply that a plugin sends in the place of the endpoint.
 func answered(p *plugin, status int, details, body string, headers []string, grpc uint32) *filter.Reply {
 	r := &filter.Reply{
-		Status: status, Body: body, Details: strings.Join(strings.Fields(details), "_"), Headers: headers, Cause: failures.ConfiguredAnswer, Why: "the Wasm plugin " + p.name + " answers",
+		Status: status, Body: body, Details: strings.Join(strings.Fields(details), "_"), Headers: headers, Cause: failures.ConfiguredAnswer, Why: "Wasm plugin " + p.name + " sent the response",
 	}
 	if r.Details == "" {
 		r.Details = "wasm_local_response"

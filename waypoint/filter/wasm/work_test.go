@@ -64,7 +64,7 @@ func TestLoopsThatCallTheHost(t *testing.T) {
 		if tiny(t, strings.Repeat("x", 8000), forEver(code)).Request(x) != filter.Stop {
 			t.Fatalf("%s: the request goes on", name)
 		}
-		if r := x.TakeReply(); r.Status != 503 || !strings.Contains(r.Why, "asked too much") {
+		if r := x.TakeReply(); r.Status != 503 || !strings.Contains(r.Why, "too many host calls") {
 			t.Errorf("%s: %+v", name, r)
 		}
 	}

@@ -187,7 +187,7 @@ func (x *exchange) text(why string) string {
 	}
 	fmt.Fprintf(&b, "  %s\n", x.latency.Round(10*time.Microsecond))
 	if x.log.Failure != "" && x.log.Failure != "-" {
-		why = x.log.Failure + "\nlook at " + x.log.LookAt
+		why = x.log.Failure + "\n" + x.log.LookAt
 	}
 	for line := range strings.Lines(why) {
 		b.WriteString("          " + strings.TrimRight(line, "\n") + "\n")

@@ -34,7 +34,7 @@ func Libraries() map[string]compressor.Library {
 func compile(config proto.Message) (compressor.Settings, error) {
 	c, ok := config.(*brotliv3.Brotli)
 	if !ok {
-		return compressor.Settings{}, errors.New("not a Brotli")
+		return compressor.Settings{}, errors.New("not a Brotli configuration")
 	}
 	o := brotli.WriterOptions{Quality: int(setting.Or(c.GetQuality(), defaultQuality)), LGWin: int(setting.Or(c.GetWindowBits(), defaultWindow))}
 	return compressor.Settings{

@@ -15,7 +15,7 @@ import (
 type forbiddenError struct{ address netip.Addr }
 
 func (e *forbiddenError) Error() string {
-	return fmt.Sprintf("address %s is not dialled for modules: it is link-local, or a cloud gives credentials there", e.address)
+	return fmt.Sprintf("fetching modules from %s is not allowed: it is a link-local or cloud metadata address", e.address)
 }
 
 // metadata are addresses of clouds' metadata services that are not link-local: Alibaba's, Azure's, AWS's and Google's.

@@ -40,7 +40,7 @@ func TestNobodySendsToAForbiddenAddress(t *testing.T) {
 	f := &Fetcher{Pause: time.Millisecond, barred: netip.MustParseAddrPort(barred.Listener.Addr().String())}
 	for url, want := range map[string]int64{barred.URL: 0, server.URL + "/plugin.wasm": 1, "oci://" + server.Listener.Addr().String() + "/plugin:1": 1} {
 		_, err := f.Module(t.Context(), Source{URL: url})
-		if n := redirects.Swap(0); err == nil || !strings.Contains(err.Error(), "127.0.0.1 is not dialled") || n != want {
+		if n := redirects.Swap(0); err == nil || !strings.Contains(err.Error(), "from 127.0.0.1 is not allowed") || n != want {
 			t.Errorf("%s: %v, after %d redirects", url, err, n)
 		}
 	}

@@ -56,7 +56,7 @@ type Fetcher struct {
 func (f *Fetcher) Module(ctx context.Context, s Source) ([]byte, error) {
 	u, err := url.Parse(s.URL)
 	if err != nil {
-		return nil, errors.New("its URL cannot be read")
+		return nil, errors.New("invalid module URL")
 	}
 	get := f.file
 	switch u.Scheme {
@@ -64,7 +64,7 @@ func (f *Fetcher) Module(ctx context.Context, s Source) ([]byte, error) {
 	case "oci":
 		get = f.image
 	default:
-		return nil, fmt.Errorf("scheme %q: modules come by http, https or oci", u.Scheme)
+		return nil, fmt.Errorf("unsupported URL scheme %q: must be http, https or oci", u.Scheme)
 	}
 	if s.Timeout <= 0 {
 		s.Timeout = 30 * time.Second
@@ -78,7 +78,7 @@ func (f *Fetcher) Module(ctx context.Context, s Source) ([]byte, error) {
 		cancel()
 		var later *laterError
 		if err == nil && !strings.HasPrefix(string(module[:min(4, len(module))]), "\x00asm") {
-			return nil, errors.New("what came is no WebAssembly module")
+			return nil, errors.New("downloaded file is not a WebAssembly module")
 		}
 		if err == nil || !errors.As(err, &later) || try == Tries || ctx.Err() != nil {
 			return module, err
@@ -112,7 +112,7 @@ func (f *Fetcher) file(ctx context.Context, client *http.Client, u *url.URL, s S
 	}
 	defer func() { _ = a.Body.Close() }()
 	if a.StatusCode != http.StatusOK {
-		err := fmt.Errorf("the server answers with status %d", a.StatusCode)
+		err := fmt.Errorf("server responded with status %d", a.StatusCode)
 		if a.StatusCode >= 500 && a.StatusCode != http.StatusNotImplemented {
 			return nil, &laterError{err}
 		}
@@ -132,7 +132,7 @@ func (f *Fetcher) file(ctx context.Context, client *http.Client, u *url.URL, s S
 
 func check(got, want string) error {
 	if want != "" && !strings.EqualFold(got, want) {
-		return fmt.Errorf("its checksum is %s, and should be %s", got, want)
+		return fmt.Errorf("checksum mismatch: got %s, expected %s", got, want)
 	}
 	return nil
 }
@@ -150,7 +150,7 @@ func failed(err error) error {
 }
 
 // errTooLong ends a download.
-var errTooLong = fmt.Errorf("it is longer than %d MiB", MaxBytes>>20)
+var errTooLong = fmt.Errorf("module is larger than %d MiB", MaxBytes>>20)
 
 func readAll(r io.Reader) ([]byte, error) {
 	out, err := io.ReadAll(io.LimitReader(r, MaxBytes+1))

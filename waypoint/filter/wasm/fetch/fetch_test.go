@@ -84,8 +84,8 @@ func TestFiles(t *testing.T) {
 		asked     int
 	}{
 		"/plain": {hex.EncodeToString(sum[:]), "", 1}, "/packed": {strings.ToUpper(hex.EncodeToString(sum[:])), "", 1}, "/later": {"", "", 3},
-		"/page": {"", "no WebAssembly", 1}, "/down": {"", "status 502", Tries}, "/gone": {"", "status 404", 1},
-		"/plain#": {"00", "should be 00", 1},
+		"/page": {"", "not a WebAssembly", 1}, "/down": {"", "status 502", Tries}, "/gone": {"", "status 404", 1},
+		"/plain#": {"00", "expected 00", 1},
 	} {
 		asked = 0
 		got, err := get(Source{URL: server.URL + path, SHA256: c.sha})
@@ -138,7 +138,7 @@ func TestImages(t *testing.T) {
 	push("empty:1", types.OCIManifestSchema1, static.NewLayer(packed(t, "other"), types.OCILayer))
 	for image, c := range map[string]struct{ secret, sha, want string }{
 		"docker:1": {secret, docker, ""}, "docker@sha256:" + docker: {secret, "", ""}, "oci:1": {secret, "", ""}, "artifact:1": {secret, "", ""}, "private:1": {secret, "", ""},
-		"private:1?": {"", "", "status 401"}, "docker:1?": {secret, "00", "should be 00"}, "empty:1": {secret, "", "no file plugin.wasm"}, "none:1": {secret, "", "status 404"},
+		"private:1?": {"", "", "status 401"}, "docker:1?": {secret, "00", "expected 00"}, "empty:1": {secret, "", "does not contain plugin.wasm"}, "none:1": {secret, "", "status 404"},
 		"oci:1?": {"{", "", "pull secret"},
 	} {
 		got, err := get(Source{URL: "oci://" + host + "/" + image, SHA256: c.sha, PullSecret: c.secret})
@@ -163,7 +163,7 @@ func TestTooLong(t *testing.T) {
 		_, _ = w.Write(bytes.Repeat(mebibyte.Bytes(), MaxBytes>>20+1))
 	}))
 	defer server.Close()
-	if _, err := get(Source{URL: server.URL}); err == nil || !strings.Contains(err.Error(), "longer than 256 MiB") {
+	if _, err := get(Source{URL: server.URL}); err == nil || !strings.Contains(err.Error(), "larger than 256 MiB") {
 		t.Error(err)
 	}
 }

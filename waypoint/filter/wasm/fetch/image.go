@@ -29,7 +29,7 @@ func (f *Fetcher) image(ctx context.Context, client *http.Client, u *url.URL, s 
 	}
 	ref, err := name.ParseReference(u.Host+u.Path, options...)
 	if err != nil {
-		return nil, fmt.Errorf("the image's name: %w", err)
+		return nil, fmt.Errorf("invalid image name: %w", err)
 	}
 	keys, err := keychain(s.PullSecret)
 	if err != nil {
@@ -60,14 +60,14 @@ func refused(err error) error {
 	case errors.Is(err, errTooLong), errors.Is(err, errForm):
 		return err
 	case errors.As(err, &answer) && answer.StatusCode < 500:
-		return fmt.Errorf("the registry answers with status %d", answer.StatusCode)
+		return fmt.Errorf("registry responded with status %d", answer.StatusCode)
 	case errors.As(err, &answer):
-		return &laterError{fmt.Errorf("the registry answers with status %d", answer.StatusCode)}
+		return &laterError{fmt.Errorf("registry responded with status %d", answer.StatusCode)}
 	}
 	return failed(err)
 }
 
-var errForm = errors.New("the image is none of a plugin")
+var errForm = errors.New("image is not a Wasm plugin image")
 
 // moduleOf finds the module in an image: the layer of an artefact, or a file in the last layer.
 func moduleOf(img v1.Image) ([]byte, error) {
@@ -76,7 +76,7 @@ func moduleOf(img v1.Image) ([]byte, error) {
 		return nil, err
 	}
 	if len(layers) == 0 {
-		return nil, fmt.Errorf("%w: it has no layer", errForm)
+		return nil, fmt.Errorf("%w: it has no layers", errForm)
 	}
 	layer, packed := layers[len(layers)-1], true
 	for _, l := range layers {
@@ -86,7 +86,7 @@ func moduleOf(img v1.Image) ([]byte, error) {
 	}
 	if packed {
 		if t, err := layer.MediaType(); err != nil || t != types.OCILayer && t != types.DockerLayer {
-			return nil, fmt.Errorf("%w: its last layer is a %s", errForm, t)
+			return nil, fmt.Errorf("%w: its last layer has media type %s", errForm, t)
 		}
 	}
 	if size, err := layer.Size(); err == nil && size > MaxBytes {
@@ -116,7 +116,7 @@ func keychain(secret string) (authn.Keychain, error) {
 	}
 	c := &dockerConfig{}
 	if err := json.Unmarshal([]byte(secret), c); err != nil {
-		return nil, errors.New("the image pull secret is no Docker configuration in JSON")
+		return nil, errors.New("image pull secret is not a valid Docker config JSON file")
 	}
 	return c, nil
 }

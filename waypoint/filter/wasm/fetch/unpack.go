@@ -52,7 +52,7 @@ func pluginIn(layer io.Reader) ([]byte, error) {
 		case limited.N <= 0:
 			return nil, errTooLong
 		case err == io.EOF:
-			return nil, errors.New("the image has no file plugin.wasm")
+			return nil, errors.New("image does not contain plugin.wasm")
 		case err != nil:
 			return nil, err
 		case path.Base(h.Name) == "plugin.wasm" && h.Size > MaxBytes:

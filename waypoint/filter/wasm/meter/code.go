@@ -11,7 +11,7 @@ import (
 func (m *module) rewrite(r *reader) ([]byte, error) {
 	n := r.u32()
 	if r.err == nil && uint64(n) != uint64(len(m.shape)) {
-		return nil, errors.New("there are more functions than bodies, or fewer")
+		return nil, errors.New("function count does not match the number of function bodies")
 	}
 	fuel, slicesLeft := binary.AppendUvarint(nil, uint64(m.fuel())), binary.AppendUvarint(nil, uint64(m.fuel())+1)
 	get := slices.Concat([]byte{opGlobalGet}, fuel)
@@ -32,7 +32,7 @@ func (m *module) rewrite(r *reader) ([]byte, error) {
 		out = append(binary.AppendUvarint(out, uint64(len(body))), body...)
 	}
 	if len(r.b) > 0 {
-		return nil, errors.New("it is longer than its entries")
+		return nil, errors.New("unexpected data after the last entry")
 	}
 	getSlices := slices.Concat([]byte{opGlobalGet}, slicesLeft)
 	rest := slices.Concat(
@@ -64,7 +64,7 @@ func (f *function) rewrite(body []byte, index uint32) ([]byte, error) {
 	declared := body[:len(body)-len(r.b)]
 	shape := f.shape[index]
 	if locals > 50_000 || uint64(shape) >= uint64(len(f.params)) {
-		return nil, errors.New("it has too many locals, or an unknown type")
+		return nil, errors.New("too many locals or unknown local type")
 	}
 	f.length = f.params[shape] + uint32(locals)
 	code := r.b
@@ -115,7 +115,7 @@ func (f *function) many(r *reader, sub uint32) bool {
 	case sub <= 17:
 		r.skip(5)
 	default:
-		r.fail(fmt.Errorf("instruction 0xfc %d is not known", sub))
+		r.fail(fmt.Errorf("unsupported instruction 0xfc %d", sub))
 	}
 	return sub == 8 || sub == 10 || sub == 11
 }
@@ -146,14 +146,14 @@ func operands(r *reader, op byte) {
 		vector(r, r.u32())
 	case op <= 0x01, op == 0x05, op == 0x0b, op == 0x0f, op == 0x1a, op == 0x1b, op >= 0x45 && op <= 0xc4, op == 0xd1:
 	default:
-		r.fail(fmt.Errorf("instruction %#x is not known", op))
+		r.fail(fmt.Errorf("unsupported instruction %#x", op))
 	}
 }
 
 // address passes an alignment and an offset.
 func address(r *reader) {
 	if r.u32() >= 0x40 {
-		r.fail(errors.New("there is more than one memory"))
+		r.fail(errors.New("multiple memories are not supported"))
 	}
 	r.skip(5)
 }
@@ -171,6 +171,6 @@ func vector(r *reader, sub uint32) {
 		address(r)
 		r.byte()
 	case sub > 255:
-		r.fail(fmt.Errorf("instruction 0xfd %d is not known", sub))
+		r.fail(fmt.Errorf("unsupported instruction 0xfd %d", sub))
 	}
 }

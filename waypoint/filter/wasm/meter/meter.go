@@ -76,10 +76,10 @@ func (m *module) rest() uint32 { return m.importedFuncs + uint32(len(m.shape)) }
 // error names what is not known: threads, exceptions and tail calls are not.
 func Meter(wasm []byte) ([]byte, error) {
 	if !bytes.HasPrefix(wasm, []byte("\x00asm")) {
-		return nil, errors.New("this is no WebAssembly module")
+		return nil, errors.New("not a WebAssembly module")
 	}
 	if !bytes.HasPrefix(wasm[4:], []byte{1, 0, 0, 0}) {
-		return nil, errors.New("this is not version 1 of WebAssembly: a component, perhaps, and not a module")
+		return nil, errors.New("unsupported WebAssembly binary version: expected a version 1 core module, not a component")
 	}
 	m := &module{}
 	r := &reader{b: wasm[8:]}
@@ -98,7 +98,7 @@ func Meter(wasm []byte) ([]byte, error) {
 		}
 		at := place(id)
 		if at <= last {
-			return nil, fmt.Errorf("section %d is not in its place", id)
+			return nil, fmt.Errorf("section %d is out of order", id)
 		}
 		if last < place(globals) && at > place(globals) {
 			emit(globals, m.addGlobals([]byte{0}, &reader{}))
@@ -114,7 +114,7 @@ func Meter(wasm []byte) ([]byte, error) {
 		return nil, r.err
 	}
 	if last < place(codes) || !m.memory {
-		return nil, errors.New("there is no code, or no memory")
+		return nil, errors.New("module has no code section or no memory")
 	}
 	return out, nil
 }
@@ -134,7 +134,7 @@ func place(id byte) int {
 func (m *module) section(id byte, body []byte) ([]byte, error) {
 	r := &reader{b: body}
 	if id > dataCount {
-		return nil, errors.New("is not known")
+		return nil, errors.New("unknown section")
 	}
 	var out []byte
 	switch id {
@@ -164,7 +164,7 @@ func (m *module) section(id byte, body []byte) ([]byte, error) {
 		return body, nil
 	}
 	if r.err == nil && len(r.b) > 0 {
-		r.fail(errors.New("it is longer than its entries"))
+		r.fail(errors.New("unexpected data after the last entry"))
 	}
 	return out, r.err
 }
@@ -188,7 +188,7 @@ func (m *module) addGlobals(body []byte, r *reader) []byte {
 func (m *module) readTypes(r *reader) {
 	for n := r.u32(); n > 0 && r.err == nil; n-- {
 		if r.byte() != 0x60 {
-			r.fail(errors.New("a type is not that of a function"))
+			r.fail(errors.New("type is not a function type"))
 			return
 		}
 		params := r.u32()
@@ -217,7 +217,7 @@ func (m *module) readImports(r *reader) {
 			r.take(2)
 			m.importedGlobals++
 		default:
-			r.fail(fmt.Errorf("an import of kind %d is not known", kind))
+			r.fail(fmt.Errorf("unsupported import kind %d", kind))
 		}
 	}
 }

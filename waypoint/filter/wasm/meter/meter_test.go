@@ -92,12 +92,12 @@ func TestMeter(t *testing.T) {
 // What is no module, or has what the counting does not know, is refused with the reason.
 func TestRefuses(t *testing.T) {
 	for want, wasm := range map[string][]byte{
-		"no WebAssembly":    []byte("<html>not found"),
-		"a component":       []byte("\x00asm\x0d\x00\x01\x00"),
-		"no code":           []byte("\x00asm\x01\x00\x00\x00"),
-		"in the middle":     program(0x20, 0)[:40],
-		"instruction 0xfe":  program(0xfe, 0, 0, 0, 0x20, 0),
-		"instruction 0x12 ": program(0x12, 0, 0x20, 0),
+		"not a WebAssembly":            []byte("<html>not found"),
+		"a component":                  []byte("\x00asm\x0d\x00\x01\x00"),
+		"no code":                      []byte("\x00asm\x01\x00\x00\x00"),
+		"unexpected end of module":     program(0x20, 0)[:40],
+		"instruction 0xfe":             program(0xfe, 0, 0, 0, 0x20, 0),
+		"unsupported instruction 0x12": program(0x12, 0, 0x20, 0),
 	} {
 		if _, err := Meter(wasm); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v", want, err)

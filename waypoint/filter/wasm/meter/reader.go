@@ -8,7 +8,7 @@ type reader struct {
 	err error
 }
 
-var errCut = errors.New("it ends in the middle")
+var errCut = errors.New("unexpected end of module")
 
 func (r *reader) fail(err error) {
 	if r.err == nil {
@@ -40,7 +40,7 @@ func (r *reader) u32() uint32 {
 			return uint32(v)
 		}
 	}
-	r.fail(errors.New("a number has more than 32 bits"))
+	r.fail(errors.New("integer exceeds 32 bits"))
 	return 0
 }
 
@@ -51,7 +51,7 @@ func (r *reader) skip(most int) {
 			return
 		}
 	}
-	r.fail(errors.New("a number is too long"))
+	r.fail(errors.New("integer encoding is too long"))
 }
 
 func (r *reader) take(n uint32) []byte {
