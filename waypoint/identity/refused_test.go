@@ -178,14 +178,14 @@ func TestSecretsOfAnSDSServer(t *testing.T) {
 func TestRefusedRequests(t *testing.T) {
 	good := CSRConfig{Address: "istiod:15012", TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint"}
 	for err, change := range map[string]func(*CSRConfig){
-		"":                                 func(*CSRConfig) {},
-		`CA_ADDR "istiod": want host:port`: func(c *CSRConfig) { c.Address = "istiod" },
-		`invalid TRUST_DOMAIN ""`:          func(c *CSRConfig) { c.TrustDomain = "" },
-		`invalid POD_NAMESPACE "a/b"`:      func(c *CSRConfig) { c.Namespace = "a/b" },
-		`invalid SERVICE_ACCOUNT "a\n"`:    func(c *CSRConfig) { c.ServiceAccount = "a\n" },
-		"SECRET_GRACE_PERIOD_RATIO is 1.5": func(c *CSRConfig) { c.GraceRatio = 1.5 },
-		"SECRET_GRACE_PERIOD_RATIO is -1":  func(c *CSRConfig) { c.GraceRatio = -1 },
-		"WORKLOAD_RSA_KEY_SIZE is 9000":    func(c *CSRConfig) { c.Key.RSABits = 9000 },
+		"":                                      func(*CSRConfig) {},
+		`CA_ADDR "istiod": want host:port`:      func(c *CSRConfig) { c.Address = "istiod" },
+		`invalid TRUST_DOMAIN ""`:               func(c *CSRConfig) { c.TrustDomain = "" },
+		`invalid POD_NAMESPACE "a/b"`:           func(c *CSRConfig) { c.Namespace = "a/b" },
+		`invalid SERVICE_ACCOUNT "a\n"`:         func(c *CSRConfig) { c.ServiceAccount = "a\n" },
+		"invalid SECRET_GRACE_PERIOD_RATIO 1.5": func(c *CSRConfig) { c.GraceRatio = 1.5 },
+		"invalid SECRET_GRACE_PERIOD_RATIO -1":  func(c *CSRConfig) { c.GraceRatio = -1 },
+		"invalid WORKLOAD_RSA_KEY_SIZE 9000":    func(c *CSRConfig) { c.Key.RSABits = 9000 },
 	} {
 		c := good
 		change(&c)

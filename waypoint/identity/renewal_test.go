@@ -222,7 +222,7 @@ func TestLogOfRequests(t *testing.T) {
 	simulate(t, func(t *testing.T, s *simulation) {
 		s.source.port = plaintextPort
 		must(s.source.transport())
-		s.log.want(t, "WARN…asked in plaintext")
+		s.log.want(t, "WARN…connecting to the CA without TLS")
 	})
 }
 
