@@ -116,7 +116,7 @@ func (e *evaluation) describeCertificate(c *Certificate) Reason {
 	case c.Names == AnyName:
 		x.Wanted = "verified"
 	case c.Host != "":
-		x.Wanted = "a name of host " + strconv.Quote(c.Host)
+		x.Wanted = "a name valid for host " + strconv.Quote(c.Host)
 	}
 	peer := e.request.Peer
 	if peer == nil {

@@ -45,7 +45,7 @@ type Verdict struct {
 // String is the decision as a sentence, and who else has to agree.
 func (v Verdict) String() string {
 	if v.Allowed && v.Custom != nil {
-		return v.Decision.String() + "; if the extension provider agrees, which " + v.Custom.Policy + " asks"
+		return v.Decision.String() + ", provided that the extension provider of " + v.Custom.Policy + " allows it"
 	}
 	return v.Decision.String()
 }
@@ -136,26 +136,26 @@ func (x ChainExplanation) String() string {
 	var b strings.Builder
 	switch v := &x.Verdict; {
 	case v.Allowed && v.Custom != nil:
-		fmt.Fprintf(&b, "allowed if the provider of %s agrees\n", v.Custom.Policy)
+		fmt.Fprintf(&b, "allowed if the extension provider of %s allows it\n", v.Custom.Policy)
 	case v.Allowed && v.Stage < 0:
-		b.WriteString("allowed: nothing is enforced\n")
+		b.WriteString("allowed: no policy is enforced\n")
 	case v.Allowed:
 		b.WriteString("allowed\n")
 	case v.Policy != "":
 		fmt.Fprintf(&b, "denied by %s\n", v.Policy)
 	default:
-		b.WriteString("denied: no policy allows it\n")
+		b.WriteString("denied: no ALLOW policy matched\n")
 	}
 	for i := range x.Stages {
 		s := &x.Stages[i]
 		about := ""
 		if !s.Reached {
-			about = ", which is not asked"
+			about = " (not reached)"
 		}
 		if s.Shadow != nil {
 			kind := "dry run"
 			if s.Provider != "" {
-				kind = fmt.Sprintf("whether to ask %q", s.Provider)
+				kind = fmt.Sprintf("CUSTOM rules for provider %q", s.Provider)
 			}
 			fmt.Fprintf(&b, "stage %d%s, %s: %s", i+1, about, kind, indent(s.Shadow.String()))
 		}

@@ -37,15 +37,15 @@ type Decision struct {
 func (d Decision) String() string {
 	switch {
 	case d.Policy != "" && d.Action == Log:
-		return "allowed, and " + d.Policy + " marks it"
+		return "allowed, and marked for logging by " + d.Policy
 	case d.Policy != "" && d.Allowed:
 		return "allowed by " + d.Policy
 	case d.Policy != "":
 		return "denied by " + d.Policy
 	case d.Allowed:
-		return "allowed: no policy denies it"
+		return "allowed: no DENY policy matched"
 	}
-	return "denied: no policy allows it"
+	return "denied: no ALLOW policy matched"
 }
 
 // details renders a denial as Envoy does: white space in the policy's name becomes "_", so that a log line keeps its

@@ -47,8 +47,8 @@ func Example() {
 	// rbac_access_denied_matched_policy[none]
 	// denied by ALLOW set: no policy matched
 	//   ns[shop]-policy[read-only]-rule[0] did not match
-	//     header :method: wanted "GET" or "HEAD", got "DELETE"
-	//     path: wanted prefix "/products/", got "/orders/7"
+	//     header :method: expected "GET" or "HEAD", got "DELETE"
+	//     path: expected prefix "/products/", got "/orders/7"
 }
 
 // A server that enforces a folder of AuthorizationPolicy objects, and follows the files. Packages policyfile, httpauthz, grpcauthz and authztest have
@@ -156,13 +156,13 @@ func ExampleChain_Explain() {
 	}
 	fmt.Println(chain.Explain(&authz.Request{HTTP: true, Method: "POST", Path: "/cart"}))
 	// Output:
-	// denied: no policy allows it
+	// denied: no ALLOW policy matched
 	// stage 1: allowed by DENY set: no policy matched
 	//     ns[shop]-policy[no-admin]-rule[0] did not match
-	//       path: wanted prefix "/admin", got "/cart"
+	//       path: expected prefix "/admin", got "/cart"
 	// stage 2: denied by ALLOW set: no policy matched
 	//     ns[shop]-policy[read]-rule[0] did not match
-	//       header :method: wanted "GET", got "POST"
+	//       header :method: expected "GET", got "POST"
 }
 
 // Of a large set only the policy that decided, or those that came near, are worth reading.
@@ -183,9 +183,9 @@ func ExamplePolicySet_ExplainTop() {
 	}, 1))
 	// Output:
 	// denied by ALLOW set: no policy matched
-	//   ns[shop]-policy[team0042]-rule[0] did not match (nearest)
-	//     header :method: wanted "GET", got "POST"
-	//   and 9999 others
+	//   ns[shop]-policy[team0042]-rule[0] did not match (closest)
+	//     header :method: expected "GET", got "POST"
+	//   and 9999 more
 }
 
 // An explanation as JSON, for other programs.

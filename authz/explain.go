@@ -53,7 +53,7 @@ type Reason struct {
 // String says why a clause did not match.
 func (r Reason) String() string {
 	if r.AnyOf == nil {
-		return r.Attribute + ": wanted " + r.Wanted + ", got " + r.Got
+		return r.Attribute + ": expected " + r.Wanted + ", got " + r.Got
 	}
 	var all []string
 	for _, alternative := range r.AnyOf {
@@ -189,7 +189,7 @@ func (e *evaluation) values(policies []policy, some []int) []Value {
 // String renders the explanation as indented lines.
 func (x Explanation) String() string {
 	if len(x.Policies)+x.Omitted == 0 && x.Decision == (Decision{Allowed: true}) {
-		return "allowed: nothing is enforced\n"
+		return "allowed: no policy is enforced\n"
 	}
 	var b strings.Builder
 	verdict := "denied"
@@ -206,20 +206,20 @@ func (x Explanation) String() string {
 	for i, p := range x.Policies {
 		name := p.Policy
 		if name == "" { // see CompileOrdered
-			name = "a denial without a name"
+			name = "an unnamed DENY policy"
 		}
 		switch {
 		case p.Matched:
 			fmt.Fprintf(&b, "  %s matched\n", name)
 		case i == x.Nearest && len(x.Policies)+x.Omitted > 1:
-			fmt.Fprintf(&b, "  %s did not match (nearest)\n", name)
+			fmt.Fprintf(&b, "  %s did not match (closest)\n", name)
 		default:
 			fmt.Fprintf(&b, "  %s did not match\n", name)
 		}
 		writeReasons(&b, p.Reasons, p.Matched, "    ")
 	}
 	if x.Omitted > 0 {
-		fmt.Fprintf(&b, "  and %d others\n", x.Omitted)
+		fmt.Fprintf(&b, "  and %d more\n", x.Omitted)
 	}
 	return b.String()
 }
@@ -228,7 +228,7 @@ func writeReasons(b *strings.Builder, reasons []Reason, matched bool, indent str
 	for _, r := range reasons {
 		switch {
 		case r.AnyOf != nil:
-			fmt.Fprintf(b, "%sone of these\n", indent)
+			fmt.Fprintf(b, "%sone of the following:\n", indent)
 			for _, alternative := range r.AnyOf {
 				fmt.Fprintf(b, "%s- ", indent)
 				var inner strings.Builder

@@ -58,45 +58,45 @@ header :method: "GET" matches not "PUT" and not "POST"
 header a: absent matches not "1"`},
 
 		{"what fails of an And", And{a, b, c}, having("b"), `
-header a: wanted "1", got absent
-header c: wanted "1", got absent`},
+header a: expected "1", got absent
+header c: expected "1", got absent`},
 		{"one attribute is one reason", And{methodIs("PUT"), a, methodIs("POST")}, having(), `
-header :method: wanted "PUT" and "POST", got "GET"
-header a: wanted "1", got absent`},
+header :method: expected "PUT" and "POST", got "GET"
+header a: expected "1", got absent`},
 		{"the same clause twice", And{a, b, b}, having(), `
-header a: wanted "1", got absent
-header b: wanted "1", got absent`},
+header a: expected "1", got absent
+header b: expected "1", got absent`},
 		{"a choice of values", Or{methodIs("PUT"), methodIs("POST"), methodIs("HEAD")}, having(), `
-header :method: wanted "PUT" or "POST" or "HEAD", got "GET"`},
+header :method: expected "PUT" or "POST" or "HEAD", got "GET"`},
 		{"… a long one", methods, having(), `
-header :method: wanted "0" or "1" or "2" or "3" or "4" or "5" or "6" or "7" or "8" or "9", got "GET"`},
+header :method: expected "0" or "1" or "2" or "3" or "4" or "5" or "6" or "7" or "8" or "9", got "GET"`},
 		{"what holds of an Or, below Not", &Not{Or{a, b, c}}, having("a", "c"), `
-header a: wanted not "1", got "1"
-header c: wanted not "1", got "1"`},
+header a: expected not "1", got "1"
+header c: expected not "1", got "1"`},
 		{"any of an And, below Not", &Not{And{a, b}}, having("a", "b"), `
-one of these
-- header a: wanted not "1", got "1"
-- header b: wanted not "1", got "1"`},
+one of the following:
+- header a: expected not "1", got "1"
+- header b: expected not "1", got "1"`},
 		{"two choices stay apart", And{Or{a, b}, Or{c, d}}, having(), `
-one of these
-- header a: wanted "1", got absent
-- header b: wanted "1", got absent
-one of these
-- header c: wanted "1", got absent
-- header d: wanted "1", got absent`},
+one of the following:
+- header a: expected "1", got absent
+- header b: expected "1", got absent
+one of the following:
+- header c: expected "1", got absent
+- header d: expected "1", got absent`},
 		{"a choice in a choice", Or{d, And{a, Or{b, c}}}, having(), `
-one of these
-- header a: wanted "1", got absent
-  one of these
-  - header b: wanted "1", got absent
-  - header c: wanted "1", got absent
-- header d: wanted "1", got absent`},
+one of the following:
+- header a: expected "1", got absent
+  one of the following:
+  - header b: expected "1", got absent
+  - header c: expected "1", got absent
+- header d: expected "1", got absent`},
 		{"… with nothing beside it", Or{Or{a, b}, c}, having(), `
-one of these
-- one of these
-  - header a: wanted "1", got absent
-  - header b: wanted "1", got absent
-- header c: wanted "1", got absent`},
+one of the following:
+- one of the following:
+  - header a: expected "1", got absent
+  - header b: expected "1", got absent
+- header c: expected "1", got absent`},
 	} {
 		lines := strings.Split(strings.TrimSuffix(compiled(Allow, asks("p", row.clause)).Explain(row.request).String(), "\n"), "\n")
 		got := ""
@@ -198,34 +198,34 @@ allowed by DENY set: no policy matched`},
 		{compiled(Allow, p, q).Explain(having("b")), `
 allowed by ALLOW set: policy q matched
   p did not match
-    header a: wanted "1", got absent
+    header a: expected "1", got absent
   q matched
     header b: "1" matches "1"`},
 		{compiled(Allow, p, q).Explain(having()), `
 denied by ALLOW set: no policy matched
-  p did not match (nearest)
-    header a: wanted "1", got absent
+  p did not match (closest)
+    header a: expected "1", got absent
   q did not match
-    header b: wanted "1", got absent`},
+    header b: expected "1", got absent`},
 		{compiled(Log, p, q).ExplainTop(having(), 1), `
 allowed by LOG set: no policy matched
-  p did not match (nearest)
-    header a: wanted "1", got absent
-  and 1 others`},
+  p did not match (closest)
+    header a: expected "1", got absent
+  and 1 more`},
 		{nameless.Explain(having()), `
 denied by DENY set: no policy matched
-  a denial without a name matched`},
+  an unnamed DENY policy matched`},
 		{Chain{
 			{Shadow: compiled(Deny), Provider: "opa"},
 			{Enforced: compiled(Deny, asks("all", Always{}))},
 			{Shadow: compiled(Allow), Enforced: compiled(Allow)},
 		}.Explain(having()), `
 denied by all
-stage 1, whether to ask "opa": allowed by DENY set: no policy matched
+stage 1, CUSTOM rules for provider "opa": allowed by DENY set: no policy matched
 stage 2: denied by DENY set: policy all matched
     all matched
-stage 3, which is not asked, dry run: denied by ALLOW set: no policy matched
-stage 3, which is not asked: denied by ALLOW set: no policy matched`},
+stage 3 (not reached), dry run: denied by ALLOW set: no policy matched
+stage 3 (not reached): denied by ALLOW set: no policy matched`},
 	} {
 		if got, want := c.explanation.String(), c.want[1:]+"\n"; got != want {
 			t.Errorf("got\n%swant\n%s", got, want)

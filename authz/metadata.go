@@ -104,7 +104,7 @@ func valueHolds(t ValueTest, v *structpb.Value, r reading) bool {
 
 func copyValueTest(t ValueTest) (ValueTest, error) {
 	if isNil(t) {
-		return nil, errors.New("metadata: no test")
+		return nil, errors.New("metadata: value test is nil")
 	}
 	switch t := t.(type) {
 	case *ValueString:

@@ -18,15 +18,15 @@ func TestDecisions(t *testing.T) {
 	}{
 		{
 			Allow, Decision{Allowed: true, Policy: name}, Decision{Details: "rbac_access_denied_matched_policy[none]"},
-			"allowed by " + name, "denied: no policy allows it",
+			"allowed by " + name, "denied: no ALLOW policy matched",
 		},
 		{
 			Deny, Decision{Action: Deny, Policy: name, Details: "rbac_access_denied_matched_policy[a_b_c]"}, Decision{Allowed: true, Action: Deny},
-			"denied by " + name, "allowed: no policy denies it",
+			"denied by " + name, "allowed: no DENY policy matched",
 		},
 		{
 			Log, Decision{Allowed: true, Action: Log, Policy: name}, Decision{Allowed: true, Action: Log},
-			"allowed, and " + name + " marks it", "allowed: no policy denies it",
+			"allowed, and marked for logging by " + name, "allowed: no DENY policy matched",
 		},
 	} {
 		s := compiled(c.action, asks(name, wants("a")))
@@ -61,10 +61,10 @@ func TestOrderOfPolicies(t *testing.T) {
 		t.Fatal(err)
 	}
 	for want, headers := range map[string]mapHeaders{
-		"denied by z":                 {"a": {"0", "1"}, "b": {"1"}}, // a denial need only possibly match
-		"allowed by z":                {"b": {"1"}},
-		"denied by a":                 {"b": {"0", "1"}},
-		"denied: no policy allows it": {},
+		"denied by z":                     {"a": {"0", "1"}, "b": {"1"}}, // a denial need only possibly match
+		"allowed by z":                    {"b": {"1"}},
+		"denied by a":                     {"b": {"0", "1"}},
+		"denied: no ALLOW policy matched": {},
 	} {
 		if got := s.Decide(&Request{HTTP: true, Headers: headers}).String(); got != want {
 			t.Errorf("%v: %s, want %s", headers, got, want)
@@ -90,12 +90,12 @@ func TestVerdictOfAChain(t *testing.T) {
 		return all
 	}
 	v := chain.Decide(having("a"))
-	if names(v) != [4]string{"denied by opa", "allowed, and audit marks it", "denied by dry deny", "allowed by dry allow"} ||
-		v.Stage != 4 || v.String() != "allowed by allow; if the extension provider agrees, which opa asks" {
+	if names(v) != [4]string{"denied by opa", "allowed, and marked for logging by audit", "denied by dry deny", "allowed by dry allow"} ||
+		v.Stage != 4 || v.String() != "allowed by allow, provided that the extension provider of opa allows it" {
 		t.Errorf("all match: %v, stage %d, %q", v, v.Stage, names(v))
 	}
 	v = chain.Decide(having())
-	if names(v) != [4]string{2: "allowed: no policy denies it", 3: "denied: no policy allows it"} || v.Stage != 4 || v.Allowed {
+	if names(v) != [4]string{2: "allowed: no DENY policy matched", 3: "denied: no ALLOW policy matched"} || v.Stage != 4 || v.Allowed {
 		t.Errorf("none matches: %v, stage %d, %q", v, v.Stage, names(v))
 	}
 	if v = Chain(nil).Decide(having()); v != (Verdict{Decision: Decision{Allowed: true}, Stage: -1}) {
@@ -112,22 +112,22 @@ type (
 // A clause that makes no sense is refused wherever it stands.
 func TestClausesThatAreRefused(t *testing.T) {
 	const (
-		text        = "text of an address or port that is not known"
-		certificate = "certificate: unknown names, or a host that is not compared with each DNS name"
+		text        = "AddressText: unknown address kind, or Port set for an address other than the destination"
+		certificate = "certificate: Names is invalid, or Host is set without Names = DNSNames and Joined = false"
 	)
 	for _, c := range []struct {
 		clause Clause
 		want   string
 	}{
 		{foreignClause{}, "unknown clause authz.foreignClause"},
-		{&Header{Name: "X-A", Test: HeaderInRange + 1}, `header "X-A": no name, or unknown test`},
+		{&Header{Name: "X-A", Test: HeaderInRange + 1}, `header "X-A": empty name or unknown test`},
 		{&IP{DestinationIP + 1, netip.MustParsePrefix("10.0.0.0/8")}, "invalid address range"},
 		{&AddressText{Of: DestinationIP + 1}, text},
 		{&AddressText{Of: SourceIP, Port: true}, text},
 		{&Certificate{Names: Subject + 1}, certificate},
 		{&Certificate{Names: URINames, Host: "a"}, certificate},
 		{&Certificate{Names: DNSNames, Host: "a", Joined: true}, certificate},
-		{claimIs(ValueAnyOf{ValueNull{}, nil}), "metadata: no test"},
+		{claimIs(ValueAnyOf{ValueNull{}, nil}), "metadata: value test is nil"},
 		{claimIs(foreignTest{}), "metadata: unknown test authz.foreignTest"},
 	} {
 		want := `policy "p": permissions: ` + c.want

@@ -7,7 +7,7 @@ func (e *evaluation) blame(c Clause, r reading, want bool) []Reason {
 		return e.blameParts(c, r, want, !want)
 	case Or:
 		if len(c) == 0 {
-			return []Reason{{Attribute: "policy", Wanted: "one alternative at least", Got: "none"}}
+			return []Reason{{Attribute: "policy", Wanted: "at least one alternative", Got: "none"}}
 		}
 		return e.blameParts(c, r, want, want)
 	case *indexedOr:

@@ -19,7 +19,7 @@ type regex struct {
 
 func compileRegex(expr string) (*regex, error) {
 	if len(expr) > maxRegexLength {
-		return nil, fmt.Errorf("regular expression of %d bytes: the limit is %d", len(expr), maxRegexLength)
+		return nil, fmt.Errorf("regular expression is too long: %d bytes, the limit is %d", len(expr), maxRegexLength)
 	}
 	expr, err := overBytes(expr)
 	if err != nil {

@@ -52,7 +52,7 @@ func TestRegexMatches(t *testing.T) {
 }
 
 func TestRegexErrorsSayWhy(t *testing.T) {
-	const wide = `\x{100}: there is no such character: an expression reads bytes`
+	const wide = `invalid escape \x{100}: regular expressions match bytes, so the value must not exceed 255`
 	for expr, want := range map[string]string{
 		`\x{100}`:                  wide,
 		`\d\x{100}`:                wide,
@@ -63,7 +63,7 @@ func TestRegexErrorsSayWhy(t *testing.T) {
 		`\x{100`:                   "error parsing regexp: invalid escape sequence: `\\x{100`",
 		`a\`:                       "error parsing regexp: trailing backslash at end of expression: ``",
 		"(a":                       "error parsing regexp: missing closing ): `(a`",
-		strings.Repeat("a", 16385): "regular expression of 16385 bytes: the limit is 16384",
+		strings.Repeat("a", 16385): "regular expression is too long: 16385 bytes, the limit is 16384",
 	} {
 		if _, err := Regex(expr); err == nil || err.Error() != want {
 			t.Errorf("%.20q: %v, want %s", expr, err, want)

@@ -88,7 +88,7 @@ func simplifyLeaf(c Clause) (Clause, error) {
 			h.anyCase = h.Pattern.anyCase()
 		}
 		if h.Name == "" || h.Test > HeaderInRange {
-			return nil, fmt.Errorf("header %q: no name, or unknown test", c.Name)
+			return nil, fmt.Errorf("header %q: empty name or unknown test", c.Name)
 		}
 		return &h, nil
 	case *Path:
@@ -113,7 +113,8 @@ func simplifyLeaf(c Clause) (Clause, error) {
 	case *AddressText:
 		a := *c
 		if a.Of > DestinationIP || a.Port && a.Of != DestinationIP {
-			return nil, errors.New("text of an address or port that is not known")
+			return nil, errors.New("AddressText: unknown address kind, or Port set for an address other than the " +
+				"destination")
 		}
 		return &a, nil
 	case *ServerName:
@@ -129,7 +130,8 @@ func simplifyLeaf(c Clause) (Clause, error) {
 	case *Certificate:
 		x := *c
 		if x.Names > Subject || x.Host != "" && (x.Names != DNSNames || x.Joined) {
-			return nil, errors.New("certificate: unknown names, or a host that is not compared with each DNS name")
+			return nil, errors.New("certificate: Names is invalid, or Host is set without Names = DNSNames and " +
+				"Joined = false")
 		}
 		x.Host = lowerASCII(x.Host)
 		return &x, nil
@@ -145,7 +147,7 @@ func simplifyLeaf(c Clause) (Clause, error) {
 	case *MetadataIs:
 		m := *c
 		if m.Path = slices.Clone(c.Path); len(m.Path) == 0 {
-			return nil, fmt.Errorf("metadata %q: no path", c.Filter)
+			return nil, fmt.Errorf("metadata %q: path must not be empty", c.Filter)
 		}
 		value, err := copyValueTest(c.Value)
 		m.Value = value

@@ -89,7 +89,7 @@ func ParseTemplate(text string) (Template, error) {
 	}
 	rest, ok := strings.CutPrefix(text, "/")
 	if !ok {
-		return fail("must begin with /")
+		return fail("must start with /")
 	}
 	parts := []string{"/"} // literals and wildcards in order
 	var names []string
@@ -105,10 +105,10 @@ func ParseTemplate(text string) (Template, error) {
 				return fail("%w", err)
 			}
 			if slices.Contains(names, name) {
-				return fail("variable %q is repeated", name)
+				return fail("duplicate variable %q", name)
 			}
 			if names = append(names, name); len(names) > maxVariables {
-				return fail("more than %d variables", maxVariables)
+				return fail("has more than %d variables", maxVariables)
 			}
 		default:
 			if segment, rest, err = takeLiteral(rest); err != nil {
@@ -125,7 +125,7 @@ func ParseTemplate(text string) (Template, error) {
 				return fail("%w", err)
 			}
 			if rest != "" {
-				return fail("only literal text may follow %q, up to the end", segment[0])
+				return fail("only literal text may follow %q", segment[0])
 			}
 			parts = append(parts, segment...)
 		}
@@ -141,7 +141,7 @@ func newTemplate(text string, parts []string) (Template, error) {
 		t.rest = true
 		for _, part := range parts[at+1:] {
 			if part == oneSegment || part == manySegments {
-				return Template{}, fmt.Errorf("path template %q: a wildcard follows **", text)
+				return Template{}, fmt.Errorf("path template %q: ** must be the last wildcard", text)
 			}
 			t.tail += part
 		}
@@ -185,7 +185,7 @@ func takeLiteral(s string) (segment []string, rest string, err error) {
 		return nil, "", fmt.Errorf("%q is not allowed in a literal", s[n:n+1])
 	}
 	if s[0] == '*' { // after a wildcard; Envoy takes it, and means the character
-		return nil, "", errors.New("a literal cannot begin with *")
+		return nil, "", errors.New("a literal must not start with *")
 	}
 	return []string{s[:n]}, s[n:], nil
 }
@@ -193,17 +193,18 @@ func takeLiteral(s string) (segment []string, rest string, err error) {
 func takeVariable(s string) (name string, segment []string, rest string, err error) {
 	body, rest, ok := strings.Cut(s[1:], "}")
 	if !ok {
-		return "", nil, "", errors.New("{ without }")
+		return "", nil, "", errors.New("missing closing }")
 	}
 	name, form, explicit := strings.Cut(body, "=")
 	if !variableName(name) {
-		return "", nil, "", fmt.Errorf("variable name %q: want a letter, then letters, digits or _, up to %d in all", name, maxVariableLen)
+		return "", nil, "", fmt.Errorf("invalid variable name %q: must start with a letter and have at most %d "+
+			"letters, digits or underscores", name, maxVariableLen)
 	}
 	if !explicit {
 		return name, []string{oneSegment}, rest, nil
 	}
 	if form == "" || strings.HasSuffix(form, "/") {
-		return "", nil, "", fmt.Errorf("variable %q: incomplete form %q", name, form)
+		return "", nil, "", fmt.Errorf("variable %q: incomplete pattern %q", name, form)
 	}
 	for form != "" {
 		var part []string

@@ -61,26 +61,26 @@ func TestTemplateErrors(t *testing.T) {
 }
 
 func TestTemplateErrorsSayWhy(t *testing.T) {
-	const name = `: want a letter, then letters, digits or _, up to 16 in all`
+	const name = ": must start with a letter and have at most 16 letters, digits or underscores"
 	for text, want := range map[string]string{
-		"a":                        `must begin with /`,
+		"a":                        "must start with /",
 		"/a//b":                    `"/" is not allowed in a literal`,
 		"/a bc":                    `" " is not allowed in a literal`,
 		"/*a?b":                    `"?" is not allowed in a literal`,
 		"/{a=b|c}":                 `"|" is not allowed in a literal`,
-		"/***":                     `a literal cannot begin with *`,
-		"/*a/b":                    `only literal text may follow "a", up to the end`,
-		"/**/*":                    `a wildcard follows **`,
-		"/{a":                      `{ without }`,
-		"/{}":                      `variable name ""` + name,
-		"/{a@}":                    `variable name "a@"` + name,
-		"/{a{}":                    `variable name "a{"` + name,
-		"/{abcdefghijklmnopq}":     `variable name "abcdefghijklmnopq"` + name,
-		"/{a=}":                    `variable "a": incomplete form ""`,
-		"/{a=*/}":                  `variable "a": incomplete form "*/"`,
+		"/***":                     `a literal must not start with *`,
+		"/*a/b":                    `only literal text may follow "a"`,
+		"/**/*":                    "** must be the last wildcard",
+		"/{a":                      `missing closing }`,
+		"/{}":                      `invalid variable name ""` + name,
+		"/{a@}":                    `invalid variable name "a@"` + name,
+		"/{a{}":                    `invalid variable name "a{"` + name,
+		"/{abcdefghijklmnopq}":     `invalid variable name "abcdefghijklmnopq"` + name,
+		"/{a=}":                    `variable "a": incomplete pattern ""`,
+		"/{a=*/}":                  `variable "a": incomplete pattern "*/"`,
 		"/{a=*b}":                  `variable "a": a wildcard must be a whole segment`,
-		"/{a}/{a}":                 `variable "a" is repeated`,
-		"/{a}/{b}/{c}/{d}/{e}/{f}": `more than 5 variables`,
+		"/{a}/{a}":                 `duplicate variable "a"`,
+		"/{a}/{b}/{c}/{d}/{e}/{f}": `has more than 5 variables`,
 	} {
 		want = `path template "` + text + `": ` + want
 		if _, err := ParseTemplate(text); err == nil || err.Error() != want {

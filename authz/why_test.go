@@ -37,11 +37,11 @@ func TestExplanationsBeginWithTheVerdict(t *testing.T) {
 		chain     Chain
 		get, post string
 	}{
-		{nil, "allowed: nothing is enforced", "allowed: nothing is enforced"},
-		{Chain{{Shadow: deny}}, "allowed: nothing is enforced", "allowed: nothing is enforced"},
-		{Chain{{Enforced: allow}}, "allowed", "denied: no policy allows it"},
+		{nil, "allowed: no policy is enforced", "allowed: no policy is enforced"},
+		{Chain{{Shadow: deny}}, "allowed: no policy is enforced", "allowed: no policy is enforced"},
+		{Chain{{Enforced: allow}}, "allowed", "denied: no ALLOW policy matched"},
 		{Chain{{Enforced: deny}}, "denied by get", "allowed"},
-		{Chain{{Shadow: deny, Provider: "opa"}, {Enforced: allow}}, "allowed if the provider of get agrees", "denied: no policy allows it"},
+		{Chain{{Shadow: deny, Provider: "opa"}, {Enforced: allow}}, "allowed if the extension provider of get allows it", "denied: no ALLOW policy matched"},
 	} {
 		for method, want := range map[string]string{"GET": c.get, "POST": c.post} {
 			first, _, _ := strings.Cut(c.chain.Explain(&Request{HTTP: true, Method: method, Path: "/"}).String(), "\n")
@@ -69,8 +69,8 @@ func TestReasons(t *testing.T) {
 		{claim(text("true")), true, `true (a boolean)`},
 		{claim(ValueBool(false)), true, `true`},
 		{claim(text("b")), "a", `"a"`},
-		{Or{And{header("x-a"), header("x-b")}}, "", `header x-a: wanted "1", got absent; header x-b: wanted "1", got absent`},
-		{Or{And{header("x-a"), header("x-b")}, header("x-c")}, "", `one of (header x-a: wanted "1", got absent; header x-b: wanted "1", got absent) or (header x-c: wanted "1", got absent)`},
+		{Or{And{header("x-a"), header("x-b")}}, "", `header x-a: expected "1", got absent; header x-b: expected "1", got absent`},
+		{Or{And{header("x-a"), header("x-b")}, header("x-c")}, "", `one of (header x-a: expected "1", got absent; header x-b: expected "1", got absent) or (header x-c: expected "1", got absent)`},
 	} {
 		s, err := structpb.NewStruct(map[string]any{"k": c.value})
 		if err != nil {

@@ -101,7 +101,7 @@ func (r *release) modules() ([]*debug.Module, error) {
 		}
 		for _, m := range info.Deps {
 			if m.Replace != nil {
-				return nil, fmt.Errorf("%s is replaced: a release has modules as their authors published them", m.Path)
+				return nil, fmt.Errorf("module %s is replaced in go.mod; a release must use the published modules", m.Path)
 			}
 			all[m.Path] = m
 		}
@@ -140,7 +140,7 @@ func (r *release) rights(ctx context.Context, modules []*debug.Module) (map[stri
 		}
 		found := slices.DeleteFunc(names, func(f os.DirEntry) bool { return f.IsDir() || !aboutRights.MatchString(f.Name()) })
 		if len(found) == 0 {
-			return nil, fmt.Errorf("%s has no licence", m.Path)
+			return nil, fmt.Errorf("module %s has no license file", m.Path)
 		}
 		for _, f := range found {
 			text, err := os.ReadFile(filepath.Join(folders[m.Path], f.Name()))

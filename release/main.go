@@ -20,10 +20,11 @@ import (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
-	version := flag.String("version", "", "version of the release, without v")
-	root := flag.String("root", "..", "the checkout")
-	out := flag.String("out", "", "folder to write; what is in it goes. Empty is dist in the checkout")
-	platforms := flag.String("platforms", "", "the platforms to build for, such as linux/amd64,linux/arm64: for a test. Empty is all that a release has")
+	version := flag.String("version", "", "release version, without the leading v")
+	root := flag.String("root", "..", "root of the source checkout")
+	out := flag.String("out", "", "output directory, which is emptied first (default: dist in the checkout)")
+	platforms := flag.String("platforms", "", "platforms to build, such as linux/amd64,linux/arm64 (default: all "+
+		"release platforms)")
 	flag.Parse()
 	targets, err := chosen(*platforms)
 	if err == nil {
@@ -67,14 +68,14 @@ func chosen(list string) ([]target, error) {
 		}
 	}
 	if len(out) != len(names) {
-		return nil, fmt.Errorf("-platforms %s: a release has %v", list, all)
+		return nil, fmt.Errorf("invalid -platforms %s: supported platforms are %v", list, all)
 	}
 	return out, nil
 }
 
 func run(ctx context.Context, targets []target, root, out, version string) error {
 	if version == "" {
-		return errors.New("-version is needed")
+		return errors.New("-version is required")
 	}
 	root, err := filepath.Abs(root)
 	if err != nil {
@@ -122,7 +123,7 @@ func (r *release) epoch(ctx context.Context) (time.Time, error) {
 	if text == "" {
 		var err error
 		if text, err = r.command(ctx, nil, "git", "log", "-1", "--format=%ct"); err != nil {
-			return time.Time{}, fmt.Errorf("the time of the commit, in place of SOURCE_DATE_EPOCH: %w", err)
+			return time.Time{}, fmt.Errorf("SOURCE_DATE_EPOCH is not set and the commit time cannot be read: %w", err)
 		}
 	}
 	seconds, err := strconv.ParseInt(strings.TrimSpace(text), 10, 64)
@@ -210,7 +211,7 @@ func (r *release) checksums() error {
 		}
 		fmt.Fprintf(&sums, "%x  %s\n", sha256.Sum256(data), f.Name())
 	}
-	fmt.Printf("%s has %d files, made with %s\n", r.out, len(files)+1, runtime.Version())
+	fmt.Printf("%s contains %d files, built with %s\n", r.out, len(files)+1, runtime.Version())
 	return write(filepath.Join(r.out, "SHA256SUMS"), []byte(sums.String()))
 }
 

@@ -31,10 +31,10 @@ func (r *release) packages(about []document) error {
 		info := nfpm.WithDefaults(&nfpm.Info{
 			Name: "gowaypoint", Arch: arch, Platform: "linux", Version: r.version, Section: "net", Priority: "optional", MTime: r.date,
 			Maintainer: "The gowaypoint project", Homepage: "https://github.com/gowaypoint/gowaypoint", License: "Apache-2.0",
-			Description: "Istio ambient waypoint, and tests of its policies\n" +
-				"waypoint demo shows a policy at work on this machine, waypoint authz says\n" +
-				"what an AuthorizationPolicy does, and waypoint preflight what changes in a\n" +
-				"cluster whose waypoints are Envoy.",
+			Description: "Waypoint proxy and authorization policy tools for Istio ambient mode\n" +
+				"Run a local mesh with \"waypoint demo\", test AuthorizationPolicies with\n" +
+				"\"waypoint authz\", and check whether an Envoy waypoint can be migrated with\n" +
+				"\"waypoint preflight\".",
 			Overridables: nfpm.Overridables{Contents: append(files.Contents{r.content(r.binary(target{"linux", arch}), "/usr/bin/waypoint", 0o755)}, contents...)},
 		})
 		var out bytes.Buffer

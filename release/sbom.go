@@ -47,7 +47,7 @@ func (r *release) sbom(ctx context.Context) error {
 	for _, m := range modules {
 		p := part(m.Path, m.Version, "pkg:golang/"+m.Path+"@"+m.Version)
 		if p.PackageLicenseDeclared = licence(rights[m.Path]); p.PackageLicenseDeclared == "" {
-			return fmt.Errorf("SBOM: the licence of %s is none that is known", m.Path)
+			return fmt.Errorf("SBOM: cannot identify the license of %s", m.Path)
 		}
 		parts = append(parts, p)
 	}

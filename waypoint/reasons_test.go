@@ -118,7 +118,7 @@ func TestWhichPolicyAndWhy(t *testing.T) {
 		_ = conn.Close()
 	}
 
-	const why = `no ALLOW policy matches: of default/allow-get rules[0] method is "POST", wanted "GET"`
+	const why = `no ALLOW policy matched: closest rule is default/allow-get rules[0]: method is "POST", expected "GET"`
 	want := []string{
 		`default/allow-get 0 allowed: ALLOW policy default/allow-get rules[0] matches: method is "GET"`,
 		`none - denied: ` + why,
@@ -134,7 +134,7 @@ func TestWhichPolicyAndWhy(t *testing.T) {
 			t.Errorf("times %s", got)
 		}
 	}
-	const tcp = `rbac_access_denied_matched_policy[none] none - denied: no ALLOW policy matches: none has a rule that can match`
+	const tcp = `rbac_access_denied_matched_policy[none] none - denied: no ALLOW policy matched: no policy has a rule that can match`
 	if got := linesOf(t, sessions, 1)[0]; got != tcp {
 		t.Errorf("got %s\nwant %s", got, tcp)
 	}
@@ -142,7 +142,7 @@ func TestWhichPolicyAndWhy(t *testing.T) {
 		for _, want := range []string{
 			`msg="request denied" request="POST /hello" host=helloworld:5000 source=spiffe://cluster.local/ns/default/sa/sleep policy=none reason="` +
 				strings.ReplaceAll(why, `"`, `\"`) + `" destination=` + httpVIP + " request_id=",
-			`msg="connection denied" source=spiffe://cluster.local/ns/default/sa/sleep policy=none reason="no ALLOW policy matches: none has a rule that can match; the port is treated as TCP, so policies cannot match methods, paths or headers" destination=` + tcpVIP,
+			`msg="connection denied" source=spiffe://cluster.local/ns/default/sa/sleep policy=none reason="no ALLOW policy matched: no policy has a rule that can match; the port is treated as TCP, so policies cannot match methods, paths or headers" destination=` + tcpVIP,
 		} {
 			if !strings.Contains(log.String(), want) {
 				return fmt.Errorf("no %s in\n%s", want, log.String())
@@ -181,7 +181,7 @@ func TestReasonAtTheEndOfTheLine(t *testing.T) {
 	}
 	got := linesOf(t, path, 2)
 	if !strings.HasSuffix(got[0], ` default.hello.0 "-"`) ||
-		!strings.HasSuffix(got[1], ` "no ALLOW policy matches: of default/allow-get rules[0] method is \"POST\", wanted \"GET\""`) {
+		!strings.HasSuffix(got[1], ` "no ALLOW policy matched: closest rule is default/allow-get rules[0]: method is \"POST\", expected \"GET\""`) {
 		t.Errorf("got\n%s", strings.Join(got, "\n"))
 	}
 }

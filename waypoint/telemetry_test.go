@@ -181,7 +181,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 			authz := fmt.Sprint(tags["authz.policy"], "|", tags["authz.rule"], "|", tags["authz.reason"])
 			want := map[any]string{
 				"200": `default/allow-get|0|ALLOW policy default/allow-get rules[0] matches`,
-				"403": `none|<nil>|no ALLOW policy matches: of default/allow-get rules[0] method is "POST", wanted "GET"`,
+				"403": `none|<nil>|no ALLOW policy matched: closest rule is default/allow-get rules[0]: method is "POST", expected "GET"`,
 			}[tags["http.status_code"]]
 			if authz != want {
 				t.Errorf("the span says %s, want %s", authz, want)

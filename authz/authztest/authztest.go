@@ -45,7 +45,7 @@ func Run(t *testing.T, dir, table string) {
 		t.Fatal(err)
 	}
 	if len(set.Policies) == 0 {
-		t.Fatalf("%s has no AuthorizationPolicy", dir)
+		t.Fatalf("no AuthorizationPolicy found in %s", dir)
 	}
 	paths, err := manifest.Normalization(set.PathNormalization())
 	if err != nil {
@@ -66,8 +66,8 @@ func Run(t *testing.T, dir, table string) {
 		})
 	}
 	c := result.Coverage
-	t.Logf("%d of %d alternatives of rules are hit (%.0f %%)", c.Hit, c.Alternatives, c.Percent())
+	t.Logf("the cases cover %d of %d rule alternatives (%.0f%%)", c.Hit, c.Alternatives, c.Percent())
 	for _, missed := range c.Missed {
-		t.Logf("not hit by any case: %s: %s %s", set.Policies[missed.Index].At(missed.Field), missed.Policy, missed.Part)
+		t.Logf("not covered by any case: %s: %s %s", set.Policies[missed.Index].At(missed.Field), missed.Policy, missed.Part)
 	}
 }

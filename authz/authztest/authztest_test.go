@@ -25,7 +25,7 @@ func TestFailure(t *testing.T) {
 	}
 	for _, want := range []string{
 		"--- FAIL: TestFailure/the_front_fills_carts", "FAIL testdata/fails.yaml:2: the front fills carts", "POST /cart/1 from cluster.local/ns/web/sa/front",
-		"- ALLOWED", "+ DENIED by none: no ALLOW policy matches", `wanted "GET" or "HEAD", got "POST"`, "not hit by any case: testdata/policies/cart.yaml:7: shop/read rules[0]",
+		"- ALLOWED", "+ DENIED: no ALLOW policy matches", `expected "GET" or "HEAD", got "POST"`, "not covered by any case: testdata/policies/cart.yaml:7: shop/read rules[0]",
 	} {
 		if !strings.Contains(string(out), want) {
 			t.Errorf("no %q in\n%s", want, out)

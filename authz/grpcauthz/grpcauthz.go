@@ -98,18 +98,18 @@ func (o Options) StreamServerInterceptor(source Source) grpc.StreamServerInterce
 // FullMethod. An error says why the call has no certain meaning, or what went wrong in Identity or Claims: it is to be refused then.
 func (o Options) Request(ctx context.Context, method string) (*authz.Request, error) {
 	if !strings.HasPrefix(method, "/") { // gRPC takes it as if it had one, and a rule about the path would not
-		return nil, errors.New("the method does not begin with a slash")
+		return nil, errors.New("the gRPC method does not start with a slash")
 	}
 	// No service has such a name. A handler of unknown services may pass the call on to a server that reads another one out of it.
 	if normal, _, ok := pathnorm.Normalize(method, pathnorm.DecodeAndMergeSlashes); !ok || normal != method || strings.ContainsAny(method, "?#%;") {
-		return nil, fmt.Errorf("the method %q may be read as another one", method)
+		return nil, fmt.Errorf("ambiguous gRPC method %q: another server could interpret it as a different method", method)
 	}
 	lines, _ := metadata.FromIncomingContext(ctx)
 	r := &authz.Request{HTTP: true, Method: "POST", Scheme: "http", Path: method, PathNormalized: true, Headers: headers(lines)}
 	if hosts := lines[":authority"]; len(hosts) == 1 {
 		r.Authority = hosts[0]
 	} else {
-		return nil, errors.New("the call does not name one host")
+		return nil, errors.New("the call must have exactly one host (:authority)")
 	}
 	identity := ""
 	if client, ok := peer.FromContext(ctx); ok {

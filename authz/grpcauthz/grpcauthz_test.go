@@ -139,10 +139,10 @@ func TestFailsClosed(t *testing.T) {
 		log    string
 	}{
 		{"no identity is asked for", policy(t, `{rules: [{to: [{operation: {methods: [POST]}}]}]}`), codes.OK, ""},
-		{"others are excluded", policy(t, `{rules: [{from: [{source: {notNamespaces: [x]}}]}]}`), codes.PermissionDenied, "not known"},
-		{"others are denied", policy(t, `{action: DENY, rules: [{from: [{source: {namespaces: [x]}}]}]}`), codes.PermissionDenied, "not known"},
-		{"an empty chain", authz.Chain{}, codes.PermissionDenied, "there are no policies"},
-		{"no source", nil, codes.PermissionDenied, "there are no policies"},
+		{"others are excluded", policy(t, `{rules: [{from: [{source: {notNamespaces: [x]}}]}]}`), codes.PermissionDenied, "unknown"},
+		{"others are denied", policy(t, `{action: DENY, rules: [{from: [{source: {namespaces: [x]}}]}]}`), codes.PermissionDenied, "unknown"},
+		{"an empty chain", authz.Chain{}, codes.PermissionDenied, "no policies are loaded"},
+		{"no source", nil, codes.PermissionDenied, "no policies are loaded"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var log logged

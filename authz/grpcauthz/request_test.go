@@ -89,7 +89,7 @@ func TestCallAsPoliciesSeeIt(t *testing.T) {
 
 // gRPC takes a method without its slash for the same one, and a rule about the path would not.
 func TestMethodWithoutASlash(t *testing.T) {
-	if r, err := (grpcauthz.Options{}).Request(from(tcp(nil)), method[1:]); err == nil || err.Error() != "the method does not begin with a slash" {
+	if r, err := (grpcauthz.Options{}).Request(from(tcp(nil)), method[1:]); err == nil || err.Error() != "the gRPC method does not start with a slash" {
 		t.Errorf("%+v, %v", r, err)
 	}
 }
@@ -110,14 +110,14 @@ func TestRefusedBeforePolicy(t *testing.T) {
 		why  string // "" for a call that policy lets pass
 	}{
 		{what: "a good one", ctx: from(tcp(nil))},
-		{what: "no host", ctx: context.Background(), why: "does not name one host"},
-		{what: "two hosts", ctx: from(nil, ":authority", "other.example"), why: "does not name one host"},
+		{what: "no host", ctx: context.Background(), why: "must have exactly one host"},
+		{what: "two hosts", ctx: from(nil, ":authority", "other.example"), why: "must have exactly one host"},
 		{what: "an identity", o: grpcauthz.Options{Identity: identity(web, nil)}, ctx: from(tcp(nil))},
 		{what: "nobody", o: grpcauthz.Options{Identity: identity("", nil)}, ctx: from(tcp(nil))},
 		{what: "an identity of another form", o: grpcauthz.Options{Identity: identity("front", nil)}, ctx: from(tcp(nil)), why: "front"},
 		{what: "no answer about the identity", o: grpcauthz.Options{Identity: identity(web, failed)}, ctx: from(tcp(nil)), why: failed.Error()},
 		{what: "an identity beside a certificate that nobody verified", o: grpcauthz.Options{Identity: identity(web, nil)}, ctx: from(tcp(unverified))},
-		{what: "a certificate of two identities", ctx: from(tcp(two)), why: "2 SPIFFE identities"},
+		{what: "a certificate of two identities", ctx: from(tcp(two)), why: "2 SPIFFE IDs"},
 		{what: "claims", o: grpcauthz.Options{Claims: func(context.Context) (map[string]any, error) { return map[string]any{"a": "b"}, nil }}, ctx: from(tcp(nil))},
 		{what: "claims that are none", o: grpcauthz.Options{Claims: func(context.Context) (map[string]any, error) { return map[string]any{"a": func() {}}, nil }}, ctx: from(tcp(nil)), why: "claim"},
 		{what: "no answer about claims", o: grpcauthz.Options{Claims: func(context.Context) (map[string]any, error) { return nil, failed }}, ctx: from(tcp(nil)), why: failed.Error()},

@@ -58,7 +58,7 @@ func ExampleOptions_Middleware() {
 	handler := httpauthz.Options{Log: log}.Middleware(http.NotFoundHandler(), policies)
 	handler.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("POST", "/cart/1", nil))
 	// Output:
-	// reason="no ALLOW policy matches: of shop/read rules[0] method is \"POST\", wanted \"GET\""
+	// reason="no ALLOW policy matched: closest rule is shop/read rules[0]: method is \"POST\", expected \"GET\""
 }
 
 // The adapter alone, to find out why.
@@ -75,8 +75,8 @@ func ExampleOptions_Request() {
 	}
 	fmt.Print(policies.Explain(request))
 	// Output:
-	// denied: no policy allows it
+	// denied: no ALLOW policy matched
 	// stage 1: denied by ALLOW set: no policy matched
 	//     ns[shop]-policy[read]-rule[0] did not match
-	//       path: wanted prefix "/cart/", got "/admin"
+	//       path: expected prefix "/cart/", got "/admin"
 }

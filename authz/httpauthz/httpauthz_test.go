@@ -113,17 +113,17 @@ func TestIdentity(t *testing.T) {
 		log    string // a part of it
 	}{
 		{`ALLOW: {from: [{source: {namespaces: [web]}}]}`, []string{web}, 200, ""},
-		{`ALLOW: {from: [{source: {namespaces: [web]}}]}`, []string{evil}, 403, `source principal is \"cluster.local/ns/evil/sa/x\", wanted namespace \"web\"`},
+		{`ALLOW: {from: [{source: {namespaces: [web]}}]}`, []string{evil}, 403, `source principal is \"cluster.local/ns/evil/sa/x\", expected namespace \"web\"`},
 		{`ALLOW: {from: [{source: {namespaces: [web]}}]}`, nil, 403, "source principal is"},
 		{`ALLOW: {from: [{source: {notNamespaces: [evil]}}]}`, []string{web}, 200, ""},
-		{`ALLOW: {from: [{source: {notNamespaces: [evil]}}]}`, nil, 403, "source principal is not known"},
+		{`ALLOW: {from: [{source: {notNamespaces: [evil]}}]}`, nil, 403, "source principal is unknown"},
 		{`DENY: {from: [{source: {namespaces: [evil]}}]}`, []string{web}, 200, ""},
 		{`DENY: {from: [{source: {namespaces: [evil]}}]}`, []string{evil}, 403, "policy=shop/p0"},
-		{`DENY: {from: [{source: {namespaces: [evil]}}]}`, nil, 403, "source principal is not known"},
+		{`DENY: {from: [{source: {namespaces: [evil]}}]}`, nil, 403, "source principal is unknown"},
 		{`ALLOW: {to: [{operation: {methods: [GET]}}]}`, nil, 200, ""},
-		{`ALLOW: {to: [{operation: {methods: [GET]}}]}`, []string{web, evil}, 403, "2 SPIFFE identities"},
+		{`ALLOW: {to: [{operation: {methods: [GET]}}]}`, []string{web, evil}, 403, "2 SPIFFE IDs"},
 		{`ALLOW: {to: [{operation: {methods: [GET]}}]}`, []string{"https://web.example"}, 200, ""},
-		{`ALLOW: {to: [{operation: {methods: [GET]}}]}`, []string{"spiffe://cluster.local/ns/web/../evil"}, 403, "no SPIFFE ID"},
+		{`ALLOW: {to: [{operation: {methods: [GET]}}]}`, []string{"spiffe://cluster.local/ns/web/../evil"}, 403, "not a valid SPIFFE ID"},
 	} {
 		s, log := serve(t, ca, httpauthz.Options{}, policies(t, c.policy))
 		got, body := get(t, ca, "GET", s.URL+"/x", c.uris...)
@@ -255,8 +255,8 @@ spec: {action: CUSTOM, provider: {name: opa}, rules: [{to: [{operation: {paths: 
 		want   int
 		log    string
 	}{
-		{nil, "/", 403, "there are no policies"}, {authz.Chain(nil), "/", 403, "there are no policies"}, {authz.Chain{{}}, "/", 403, "there are no policies"},
-		{custom, "/asked", 403, "CUSTOM policy shop/ask rules[0] matches, and there is nobody to ask"}, {custom, "/%61sked", 403, "nobody to ask"}, {custom, "/", 200, ""},
+		{nil, "/", 403, "no policies are loaded"}, {authz.Chain(nil), "/", 403, "no policies are loaded"}, {authz.Chain{{}}, "/", 403, "no policies are loaded"},
+		{custom, "/asked", 403, "CUSTOM policy shop/ask rules[0] matched, but this middleware cannot call"}, {custom, "/%61sked", 403, "cannot call extension providers"}, {custom, "/", 200, ""},
 	} {
 		w, log := httptest.NewRecorder(), &logged{}
 		httpauthz.Options{Log: slog.New(slog.NewTextHandler(log, nil))}.Middleware(seen, c.source).ServeHTTP(w, httptest.NewRequest("GET", c.path, nil))

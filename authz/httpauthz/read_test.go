@@ -29,16 +29,16 @@ func TestTargets(t *testing.T) {
 		{method: "OPTIONS", target: "*", path: "*"},
 		{method: "CONNECT", url: &url.URL{Host: "shop.example:443"}, path: ""},
 		{method: "CONNECT", url: &url.URL{Path: "/_goRPC_"}, path: "/_goRPC_"},
-		{method: "GET", url: &url.URL{Path: "*"}, err: "does not begin with a slash"},
-		{method: "GET", url: &url.URL{Path: "a"}, err: "does not begin with a slash"},
-		{method: "OPTIONS", url: &url.URL{Path: "a"}, err: "does not begin with a slash"},
-		{url: &url.URL{Opaque: "a"}, err: "is no path"},
-		{url: &url.URL{Path: "/", User: url.User("a")}, err: "is no path"},
-		{url: &url.URL{Path: "/a", Fragment: "b"}, err: "has a fragment"},
-		{url: &url.URL{Path: "/a", RawQuery: "b#c"}, err: "has a fragment"},
-		{url: &url.URL{Path: "/a\x00"}, err: `the path "/a%00" holds a NUL`},
-		{url: &url.URL{Path: "/" + strings.Repeat("ä", 5000)}, err: "more than"},
-		{url: &url.URL{Path: "/a/../b", RawQuery: "\n"}, err: `the path "/b" cannot be read`},
+		{method: "GET", url: &url.URL{Path: "*"}, err: "does not start with a slash"},
+		{method: "GET", url: &url.URL{Path: "a"}, err: "does not start with a slash"},
+		{method: "OPTIONS", url: &url.URL{Path: "a"}, err: "does not start with a slash"},
+		{url: &url.URL{Opaque: "a"}, err: "is not a path"},
+		{url: &url.URL{Path: "/", User: url.User("a")}, err: "is not a path"},
+		{url: &url.URL{Path: "/a", Fragment: "b"}, err: "contains a fragment"},
+		{url: &url.URL{Path: "/a", RawQuery: "b#c"}, err: "contains a fragment"},
+		{url: &url.URL{Path: "/a\x00"}, err: `the path "/a%00" contains a NUL byte`},
+		{url: &url.URL{Path: "/" + strings.Repeat("ä", 5000)}, err: "longer than"},
+		{url: &url.URL{Path: "/a/../b", RawQuery: "\n"}, err: `cannot parse the path "/b"`},
 	} {
 		r := httptest.NewRequest("GET", "/", nil)
 		if c.method != "" {
@@ -150,10 +150,10 @@ func TestAddresses(t *testing.T) {
 func TestProgramsThatFail(t *testing.T) {
 	failed := errors.New("the directory is down")
 	for what, o := range map[string]httpauthz.Options{
-		failed.Error():       {Identity: func(*http.Request) (string, error) { return "spiffe://a/b", failed }},
-		"is no SPIFFE ID":    {Identity: func(*http.Request) (string, error) { return "front", nil }},
-		"is down":            {Claims: func(*http.Request) (map[string]any, error) { return nil, failed }},
-		"the token's claims": {Claims: func(*http.Request) (map[string]any, error) { return map[string]any{"a": func() {}}, nil }},
+		failed.Error():          {Identity: func(*http.Request) (string, error) { return "spiffe://a/b", failed }},
+		"not a valid SPIFFE ID": {Identity: func(*http.Request) (string, error) { return "front", nil }},
+		"is down":               {Claims: func(*http.Request) (map[string]any, error) { return nil, failed }},
+		"invalid token claims":  {Claims: func(*http.Request) (map[string]any, error) { return map[string]any{"a": func() {}}, nil }},
 	} {
 		if got, err := o.Request(httptest.NewRequest("GET", "/", nil)); err == nil || got != nil || !strings.Contains(err.Error(), what) {
 			t.Errorf("%s: %v", what, err)

@@ -54,19 +54,19 @@ func (t *Target) excludes(kind, namespace string, p attachable) string {
 	}
 	if len(refs) == 0 {
 		if p.GetSelector() != nil {
-			return "has a selector, which waypoints do not look at; name the Service or the Gateway in targetRefs"
+			return "has a selector, which waypoints ignore; use targetRefs to target the Service or Gateway"
 		}
-		return "has no targetRefs: a waypoint enforces no policy of a whole namespace or mesh"
+		return "has no targetRefs; waypoints do not enforce namespace-wide or mesh-wide policies"
 	}
 	if !t.looksIn(kind, namespace) {
-		return "is in a namespace where this version of istiod does not look for policies of this waypoint's chain"
+		return "is in a namespace that this istiod version does not search for this waypoint's policies"
 	}
 	for _, ref := range refs {
 		if knownTarget(ref) && t.isNamedBy(ref, namespace) {
 			return ""
 		}
 	}
-	return "targets other objects"
+	return "targets other resources"
 }
 
 // isNamedBy tells whether a policy's reference is to the target.

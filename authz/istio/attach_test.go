@@ -53,9 +53,9 @@ func TestPoliciesOfPods(t *testing.T) {
 		{"infra", selects("gw"), "", ""},
 		{"infra", selects("other"), "other pods", "other pods"},
 		{"infra", ref("Gateway", "gw"), "", "has targetRefs"},
-		{"infra", ref("Gateway", "other"), "targets other objects", "has targetRefs"},
-		{"infra", ref("Service", "gw"), "targets other objects", "has targetRefs"},
-		{"istio-system", ref("GatewayClass", WaypointClass), "targets other objects", "has targetRefs"},
+		{"infra", ref("Gateway", "other"), "targets other resources", "has targetRefs"},
+		{"infra", ref("Service", "gw"), "targets other resources", "has targetRefs"},
+		{"istio-system", ref("GatewayClass", WaypointClass), "targets other resources", "has targetRefs"},
 	} {
 		for want, target := range map[string]*Target{"gateway " + c.ofGateway: &gateway, "alone " + c.alone: &alone} {
 			_, want, _ = strings.Cut(want, " ")

@@ -64,9 +64,9 @@ func (r *Rules) addCustom(policies []*Policy, t *Target) error {
 		g.providers = insert(g.providers, name)
 		dry := r.dryRun(p)
 		if dry && t.Version.manyProviders() {
-			r.note(p, "a dry run of action CUSTOM is enforced: istiod makes a DENY rule of it")
+			r.note(p, "the dry-run CUSTOM policy is enforced: istiod turns it into a DENY rule")
 		} else if dry {
-			r.note(p, "a dry run of action CUSTOM is left out by istiod: it is not even reported")
+			r.note(p, "istiod ignores dry-run CUSTOM policies, so matches are not even logged")
 		}
 		if err := r.translate(p, t, g.written.of(dry, rbacv3.RBAC_DENY), prefix); err != nil {
 			return p.wrap(err)
@@ -107,11 +107,11 @@ func (g *customGroup) custom(providers map[string]*provider, groups []string, t 
 	switch {
 	case len(g.providers) > 1:
 		c.Provider = ""
-		c.Bad = fmt.Sprintf("policies of action CUSTOM for one workload name several providers (%s), and istiod %s allows one", strings.Join(g.providers, ", "), t.Version)
+		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), but istiod %s supports only one", strings.Join(g.providers, ", "), t.Version)
 	case len(groups) > 1 && !t.MultipleProviders:
-		c.Bad = fmt.Sprintf("policies of action CUSTOM for one workload name several providers (%s), and istiod needs %s for that", strings.Join(groups, ", "), multipleProvider)
+		c.Bad = fmt.Sprintf("CUSTOM policies for one workload use several providers (%s), which requires %s on istiod", strings.Join(groups, ", "), multipleProvider)
 	case p == nil:
-		c.Bad = fmt.Sprintf("there is no extension provider %q for external authorization in meshConfig.extensionProviders", c.Provider)
+		c.Bad = fmt.Sprintf("external authorization provider %q is not defined in meshConfig.extensionProviders", c.Provider)
 	case p.err != nil:
 		c.Bad = fmt.Sprintf("extension provider %q: %v", c.Provider, p.err)
 	}
@@ -146,7 +146,7 @@ func (r *Rules) noteProvider(p *Policy, t *Target) {
 	for i := range r.Custom {
 		c := &r.Custom[i]
 		if c.Bad != "" && (c.Provider == name || !t.Version.manyProviders()) {
-			r.note(p, "everything that its rules match is denied: "+c.Bad)
+			r.note(p, "all requests that match its rules are denied: "+c.Bad)
 			return
 		}
 		if c.Provider == name {
@@ -154,7 +154,7 @@ func (r *Rules) noteProvider(p *Policy, t *Target) {
 		}
 	}
 	// Every other provider has a filter.
-	r.skip(p, fmt.Sprintf("extension provider %q is asked over HTTP, and istiod makes no filter of it on a TCP port", name))
+	r.skip(p, fmt.Sprintf("extension provider %q uses HTTP, so istiod does not apply it to TCP ports", name))
 }
 
 // badRules denies what the rules match, under other names.

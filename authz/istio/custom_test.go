@@ -51,18 +51,20 @@ func TestBadProviders(t *testing.T) {
 	}{
 		{Newest, []string{good}, ""},
 		{Newest, []string{`{"name": "p", "envoyExtAuthzHttp": {"service": "default/a.b", "port": 65535, "pathPrefix": "/x"}}`}, ""},
-		{Newest, []string{`{"name": "p", "envoyExtAuthzHttp": {"service": "10.1.2.3", "port": 80}}`}, "no service 10.1.2.3 in the mesh"},
-		{Newest, nil, `no extension provider "p"`},
-		{Newest, []string{`{"name": "p", "prometheus": {}}`}, `no extension provider "p"`},
+		{Newest, []string{`{"name": "p", "envoyExtAuthzHttp": {"service": "10.1.2.3", "port": 80}}`}, "service 10.1.2.3 not found in " +
+			"the mesh"},
+		{Newest, nil, `provider "p" is not defined`},
+		{Newest, []string{`{"name": "p", "prometheus": {}}`}, `provider "p" is not defined`},
 		{Newest, []string{`{"name": "p", "prometheus": {}}`, good}, ""},
-		{Newest, []string{good, good}, "two of that name"},
+		{Newest, []string{good, good}, "duplicate provider name"},
 		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b"}}`}, "port 0"},
 		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 65536}}`}, "port 65536"},
-		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"port": 1}}`}, "no service"},
+		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"port": 1}}`}, "not found in the mesh"},
 		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "a_b.c", "port": 1}}`}, "a_b.c"},
-		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "missing.b", "port": 1}}`}, "no service missing.b in the mesh"},
-		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "other/a.b", "port": 1}}`}, "no service other/a.b in the mesh"},
-		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "twice.b", "port": 1}}`}, "write namespace/twice.b"},
+		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "missing.b", "port": 1}}`}, "service missing.b not found " +
+			"in the mesh"},
+		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "other/a.b", "port": 1}}`}, "service other/a.b not found in the mesh"},
+		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "twice.b", "port": 1}}`}, "specify it as NAMESPACE/twice.b"},
 		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "y/twice.b", "port": 1}}`}, ""},
 		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1, "statusOnError": "999"}}`}, "statusOnError"},
 		{Newest, []string{`{"name": "p", "envoyExtAuthzGrpc": {"service": "a.b", "port": 1, "statusOnError": "403"}}`}, ""},
@@ -82,7 +84,7 @@ func TestBadProviders(t *testing.T) {
 		if (got.Bad == "") != (c.want == "") || !strings.Contains(got.Bad, c.want) || (got.HTTP == nil) != (c.want != "") {
 			t.Errorf("%s: %q, want %q", c.providers, got.Bad, c.want)
 		}
-		if told := strings.Contains(strings.Join(noteTexts(rules), "\n"), "is denied"); told != (c.want != "") {
+		if told := strings.Contains(strings.Join(noteTexts(rules), "\n"), "are denied"); told != (c.want != "") {
 			t.Errorf("%s: notes %q", c.providers, rules.Notes)
 		}
 	}
@@ -185,9 +187,9 @@ func TestMalformedProviders(t *testing.T) {
 	notText := provided(t, `{"name": "p", "envoyExtAuthzHttp": {"service": "a.b", "port": 1}}`)
 	notText[0].GetEnvoyExtAuthzHttp().HeadersToUpstreamOnAllow = []string{"\xff"}
 	for want, providers := range map[string][]*extensionProvider{
-		"has no name":            provided(t, `{"envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`),
-		"is neither a host name": provided(t, `{"name": "p", "envoyExtAuthzGrpc": {"service": "a_b.c", "port": 1}}`),
-		"UTF-8":                  notText,
+		"name is required":   provided(t, `{"envoyExtAuthzGrpc": {"service": "a.b", "port": 1}}`),
+		"must be a hostname": provided(t, `{"name": "p", "envoyExtAuthzGrpc": {"service": "a_b.c", "port": 1}}`),
+		"UTF-8":              notText,
 	} {
 		target := helloworld
 		target.Providers, target.Unvalidated = providers, true

@@ -74,7 +74,7 @@ func ExampleMesh_WhoEnforces() {
 	// ztunnel Workload shop/cart
 	// sees-waypoint-identity
 	// selector-behind-waypoint
-	// Behind Gateway shop/waypoint the pods' ztunnels see the waypoint as the client, not the one who called. This rule does not match what comes through the waypoint: whom it is to keep out gets in that way.
+	// For traffic through Gateway shop/waypoint, ztunnel sees the waypoint's identity instead of the original client's. This rule does not match the waypoint, so the clients it should deny can still connect through the waypoint.
 }
 
 // The keys of a token's issuer are the caller's to fetch: the package does no I/O.
@@ -95,5 +95,5 @@ func ExampleAuthenticate() {
 	fmt.Println(authentication.Notes[0])
 	// Output:
 	// envoy.filters.http.jwt_authn
-	// default/tokens: jwtRules[0]: every token of issuer "https://issuer.example" is refused: GET https://issuer.example/keys: 503
+	// default/tokens: jwtRules[0]: all tokens from issuer "https://issuer.example" are rejected: GET https://issuer.example/keys: 503
 }

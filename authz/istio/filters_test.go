@@ -56,7 +56,7 @@ func TestChainsThatAreRefused(t *testing.T) {
 	template := compiled(t, target, policyOf(t, "default", forHelloworld+`, rules: [{to: [{operation: {paths: ["/{**}/{*}"]}}]}]`))
 	headers := compiled(t, target, policyOf(t, "default", forHelloworld+`, rules: [{to: [{operation: {methods: [GET]}}]}]`))
 	headers.tcp = true
-	for want, rules := range map[string]*Rules{"a wildcard follows **": template, "a network filter sees no headers": headers} {
+	for want, rules := range map[string]*Rules{"** must be the last wildcard": template, "headers are not available in a network filter": headers} {
 		if chain, err := rules.Chain(); chain != nil || err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %s", err, want)
 		}

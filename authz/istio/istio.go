@@ -168,7 +168,7 @@ func (t Target) withDefaults() Target {
 // problems are those of a policy that may be for this target or not: where it cannot be told.
 func (t *Target) problems(p *Policy) []error {
 	if _, err := proto.Marshal(p.Spec); err != nil || !utf8.ValidString(p.Namespace+p.Name) {
-		return []error{p.wrap(errors.New("text that is not UTF-8"))}
+		return []error{p.wrap(errors.New("contains invalid UTF-8"))}
 	}
 	c := checker{version: t.Version, wrap: p.wrap}
 	if !t.Unvalidated {
@@ -214,7 +214,7 @@ func (r *Rules) dryRun(p *Policy) bool {
 	}
 	dry, err := strconv.ParseBool(text)
 	if err != nil {
-		r.note(p, fmt.Sprintf("annotation %s: %q is neither true nor false; the policy is enforced", DryRun, text))
+		r.note(p, fmt.Sprintf("annotation %s must be true or false, not %q; the policy is enforced", DryRun, text))
 	}
 	return dry
 }

@@ -79,7 +79,8 @@ func Authenticate(objects []RequestAuthentication, t Target) (*Authentication, e
 	}
 	if t.TCP {
 		for _, o := range found {
-			out.Skipped = append(out.Skipped, Skipped{o.Namespace, o.Name, "a TCP port has no tokens"})
+			out.Skipped = append(out.Skipped, Skipped{o.Namespace, o.Name, "JWT authentication does not apply to TCP " +
+				"ports"})
 		}
 		return out, nil
 	}
@@ -92,7 +93,7 @@ func (o *RequestAuthentication) wrap(err error) error {
 
 func (o *RequestAuthentication) problems(t *Target) []error {
 	if _, err := proto.Marshal(o.Spec); err != nil {
-		return []error{o.wrap(errors.New("text that is not UTF-8"))}
+		return []error{o.wrap(errors.New("contains invalid UTF-8"))}
 	}
 	c := checker{version: t.Version, wrap: o.wrap}
 	if !t.Unvalidated {
@@ -225,24 +226,24 @@ var headerName = regexp.MustCompile(`^[-_A-Za-z0-9]+$`)
 // jwtRule checks a rule as istiod's admission webhook does.
 func (c *checker) jwtRule(path string, r *securityv1beta1.JWTRule, unvalidated bool) {
 	if len(r.GetSpaceDelimitedClaims()) > 0 && !c.version.spaceDelimitedClaims() {
-		c.add(path+".spaceDelimitedClaims", fmt.Errorf("istiod %s does not know this field; it came with 1.28", c.version))
+		c.add(path+".spaceDelimitedClaims", fmt.Errorf("not supported by istiod %s; requires 1.28 or later", c.version))
 	}
 	if r.GetPresence() != securityv1beta1.JWTRule_OPTIONAL && !c.version.requiredTokens() {
-		c.add(path+".presence", fmt.Errorf("istiod %s does not know this field; it came with 1.32", c.version))
+		c.add(path+".presence", fmt.Errorf("not supported by istiod %s; requires 1.32 or later", c.version))
 	}
 	if unvalidated {
 		return
 	}
 	c.values(path+".audiences", r.GetAudiences(), nil)
 	if r.GetIssuer() == "" && r.GetJwksUri() == "" {
-		c.add(path+".issuer", errors.New("neither issuer nor jwksUri"))
+		c.add(path+".issuer", errors.New("issuer or jwksUri must be set"))
 	}
 	if r.GetJwksUri() != "" {
 		_, _, err := keyServer(r.GetJwksUri())
 		c.add(path+".jwksUri", err)
 	}
 	if keys := r.GetJwks(); keys != "" && json.Unmarshal([]byte(keys), &map[string]any{}) != nil {
-		c.add(path+".jwks", errors.New("not a JSON object with keys"))
+		c.add(path+".jwks", errors.New("must be a JSON Web Key Set (a JSON object)"))
 	}
 	for i, h := range r.GetFromHeaders() {
 		if h.GetName() == "" {
@@ -257,10 +258,10 @@ func (c *checker) jwtRule(path string, r *securityv1beta1.JWTRule, unvalidated b
 		case h.GetHeader() == "" || h.GetClaim() == "":
 			c.add(at, errors.New("header and claim must both be set"))
 		case !headerName.MatchString(h.GetHeader()):
-			c.add(at+".header", fmt.Errorf("%q is no header name", h.GetHeader()))
+			c.add(at+".header", fmt.Errorf("invalid header name %q", h.GetHeader()))
 		}
 	}
 	if d := r.GetTimeout(); d != nil && (d.CheckValid() != nil || d.AsDuration() < time.Millisecond || d.AsDuration()%time.Millisecond != 0) {
-		c.add(path+".timeout", errors.New("want at least 1ms, in whole milliseconds"))
+		c.add(path+".timeout", errors.New("must be a whole number of milliseconds, at least 1ms"))
 	}
 }

@@ -48,13 +48,13 @@ func TestNoTokenIsLookedAt(t *testing.T) {
 
 // What the API server refuses of a rule. Target.Unvalidated takes it.
 func TestRefusedTokenRules(t *testing.T) {
-	const timeout = "timeout: want at least 1ms, in whole milliseconds"
+	const timeout = "timeout: must be a whole number of milliseconds, at least 1ms"
 	for fields, want := range map[string]string{
 		`timeout: 0.001s`:                     "",
 		`timeout: 0s`:                         timeout,
 		`timeout: 0.0015s`:                    timeout,
-		`fromParams: [""]`:                    "fromParams: an empty value",
-		`fromCookies: [""]`:                   "fromCookies: an empty value",
+		`fromParams: [""]`:                    "fromParams: values must not be empty",
+		`fromCookies: [""]`:                   "fromCookies: values must not be empty",
 		`outputClaimToHeaders: [{header: a}]`: "outputClaimToHeaders[0]: header and claim must both be set",
 		`outputClaimToHeaders: [{claim: a}]`:  "outputClaimToHeaders[0]: header and claim must both be set",
 		`jwksUri: "http://a:b/"`:              `jwksUri: parse "http://a:b/": invalid port ":b" after host`,
@@ -82,9 +82,9 @@ func TestRefusedAuthentications(t *testing.T) {
 	notText.Spec.JwtRules[0].Issuer = "\xff"
 	noTime.Spec.JwtRules[0].Timeout = &durationpb.Duration{Seconds: 1, Nanos: -1e6}
 	for want, o := range map[string]RequestAuthentication{
-		"text that is not UTF-8": notText,
-		"jwtRules[0].timeout: want at least 1ms, in whole milliseconds":         noTime,
-		"targetRefs: only one of selector, targetRef and targetRefs may be set": tokensOf(t, "default", forHelloworld+`, selector: {}, jwtRules: [{}]`),
+		"contains invalid UTF-8": notText,
+		"jwtRules[0].timeout: must be a whole number of milliseconds, at least 1ms": noTime,
+		"targetRefs: only one of selector, targetRef and targetRefs may be set":     tokensOf(t, "default", forHelloworld+`, selector: {}, jwtRules: [{}]`),
 	} {
 		if _, err := Authenticate([]RequestAuthentication{o}, helloworld); problem(err, "RequestAuthentication default/tokens: ") != want {
 			t.Errorf("%v, want %q", err, want)

@@ -51,7 +51,7 @@ func keyServer(uri string) (host string, port int, err error) {
 	case "https":
 		port = 443
 	default:
-		return "", 0, fmt.Errorf("%q is no http or https URL", uri)
+		return "", 0, fmt.Errorf("%q is not an http or https URL", uri)
 	}
 	if u.Port() != "" {
 		if port, err = strconv.Atoi(u.Port()); err != nil {
@@ -82,29 +82,30 @@ func (a *Authentication) keys(r tokenRule, t *Target) (string, error) {
 		return keys, nil
 	}
 	if !t.Version.discardedKey() {
-		return "", fmt.Errorf("jwksUri: %w; in their place istiod %s sends a key whose private half is published, with which anybody "+
-			"can sign tokens; put the keys into jwks, or use istiod 1.27.8, 1.28.5, 1.29.1, 1.30 or later", err, t.Version)
+		return "", fmt.Errorf("jwksUri: %w; istiod %s then substitutes a key whose private key is public, so anyone "+
+			"can forge tokens; put the keys in jwks, or upgrade to istiod 1.27.8, 1.28.5, 1.29.1, 1.30 or later", err, t.Version)
 	}
-	a.Notes = append(a.Notes, Note{r.from.Namespace, r.from.Name, fmt.Sprintf("%s: every token of issuer %q is refused: %v", r.path, r.GetIssuer(), err)})
+	a.Notes = append(a.Notes, Note{r.from.Namespace, r.from.Name, fmt.Sprintf("%s: all tokens from issuer %q are "+
+		"rejected: %v", r.path, r.GetIssuer(), err)})
 	return discardedKeys, nil
 }
 
 func (t *Target) fetchKeys(r *securityv1beta1.JWTRule) (string, error) {
 	uri := r.GetJwksUri()
 	if t.JWKS == nil {
-		return "", errors.New("the keys have not been fetched")
+		return "", errors.New("the JWKS was not fetched")
 	}
 	if uri == "" {
 		discovery := strings.TrimSuffix(r.GetIssuer(), "/") + "/.well-known/openid-configuration"
 		body, err := t.JWKS(discovery)
 		if err != nil {
-			return "", fmt.Errorf("no jwksUri, and no OpenID discovery: %w", err)
+			return "", fmt.Errorf("jwksUri is not set and OpenID discovery failed: %w", err)
 		}
 		var document struct {
 			URI string `json:"jwks_uri"`
 		}
 		if err := json.Unmarshal([]byte(body), &document); err != nil || document.URI == "" {
-			return "", fmt.Errorf("%s is no OpenID discovery document with a jwks_uri", discovery)
+			return "", fmt.Errorf("%s is not an OpenID discovery document with a jwks_uri", discovery)
 		}
 		uri = document.URI
 	}

@@ -42,7 +42,7 @@ func permissionCondition(path string, c *securityv1beta1.Condition) (f field[*rb
 		f.all = func(values []string) (*rbacv3.Permission, error) {
 			filter, name, ok := strings.Cut(strings.TrimSuffix(strings.TrimPrefix(key, "experimental."), "]"), "[")
 			if !ok {
-				return nil, fmt.Errorf("key %q is not of the form experimental.envoy.filters.<filter>[<key>]", key)
+				return nil, fmt.Errorf("invalid key %q: expected experimental.envoy.filters.<filter>[<key>]", key)
 			}
 			return &rbacv3.Permission{Rule: &rbacv3.Permission_Metadata{Metadata: metadata(filter, []string{name}, filterValue(values))}}, nil
 		}
@@ -98,7 +98,7 @@ func urlPath(v string) (*rbacv3.Permission, error) {
 func destinationPort(v string) (*rbacv3.Permission, error) {
 	n, err := strconv.ParseUint(v, 10, 16)
 	if err != nil {
-		return nil, fmt.Errorf("%q is not a port (0 to 65535)", v)
+		return nil, fmt.Errorf("invalid port %q: must be between 0 and 65535", v)
 	}
 	return &rbacv3.Permission{Rule: &rbacv3.Permission_DestinationPort{DestinationPort: uint32(n)}}, nil
 }
@@ -123,7 +123,7 @@ func cidr(v string) (*corev3.CidrRange, error) {
 		p = netip.PrefixFrom(a, a.BitLen())
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%q is neither an IP address nor a range such as 10.0.0.0/8", v)
+		return nil, fmt.Errorf("%q is not an IP address or a CIDR range such as 10.0.0.0/8", v)
 	}
 	return &corev3.CidrRange{AddressPrefix: p.Addr().String(), PrefixLen: wrapperspb.UInt32(uint32(p.Bits()))}, nil
 }

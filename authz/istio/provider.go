@@ -55,15 +55,16 @@ func resolve(t *Target) map[string]*provider {
 			continue
 		}
 		if config.GetName() == "" {
-			errs = append(errs, errors.New("has no name"))
+			errs = append(errs, errors.New("name is required"))
 		} else if t.Version.manyProviders() && !isProviderName(config.GetName()) {
-			errs = append(errs, fmt.Errorf("name %q: want at most 63 lower-case letters, digits and hyphens, not at the ends", config.GetName()))
+			errs = append(errs, fmt.Errorf("invalid name %q: must have at most 63 lowercase letters, digits and "+
+				"hyphens, and must not start or end with a hyphen", config.GetName()))
 		}
 		if _, err := proto.Marshal(config); err != nil { // text that is not UTF-8
 			errs = append(errs, err)
 		}
 		if out[config.GetName()] != nil {
-			errs = append(errs, errors.New("there are two of that name"))
+			errs = append(errs, errors.New("duplicate provider name"))
 		}
 		p.err = errors.Join(errs...)
 		out[config.GetName()] = p
@@ -74,7 +75,7 @@ func resolve(t *Target) map[string]*provider {
 // connect finds the cluster and what to answer when the provider fails.
 func (p *provider) connect(t *Target, service string, port uint32, onError string) (errs []error) {
 	if port < 1 || port > 65535 {
-		errs = append(errs, fmt.Errorf("port %d is not one of 1 to 65535", port))
+		errs = append(errs, fmt.Errorf("invalid port %d: must be between 1 and 65535", port))
 	}
 	host, err := t.lookUp(service)
 	if err == nil {
@@ -87,7 +88,7 @@ func (p *provider) connect(t *Target, service string, port uint32, onError strin
 	if onError != "" {
 		code, err := strconv.ParseInt(onError, 10, 32)
 		if _, known := typev3.StatusCode_name[int32(code)]; err != nil || !known {
-			errs = append(errs, fmt.Errorf("statusOnError: %q is not an HTTP status that Envoy knows", onError))
+			errs = append(errs, fmt.Errorf("statusOnError: %q is not an HTTP status code that Envoy supports", onError))
 		}
 		p.onError = &typev3.HttpStatus{Code: typev3.StatusCode(code)}
 	}
@@ -112,9 +113,9 @@ func (t *Target) lookUp(service string) (host string, err error) {
 	switch {
 	case namespace != "" && slices.Contains(namespaces, namespace):
 	case namespace != "" || len(namespaces) == 0:
-		return "", fmt.Errorf("there is no service %s in the mesh", service)
+		return "", fmt.Errorf("service %s not found in the mesh", service)
 	case len(namespaces) > 1:
-		return "", fmt.Errorf("service %s is in several namespaces (%s); write namespace/%[1]s", service, strings.Join(namespaces, ", "))
+		return "", fmt.Errorf("service %s exists in several namespaces (%s); specify it as NAMESPACE/%[1]s", service, strings.Join(namespaces, ", "))
 	}
 	return host, nil
 }
@@ -124,7 +125,7 @@ var label = regexp.MustCompile(`^[a-zA-Z0-9](?:[-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?$`
 
 // checkService checks the form of a provider's service: a host name, an IP address, or namespace/hostname.
 func checkService(service string) error {
-	bad := fmt.Errorf("service: %q is neither a host name nor namespace/hostname", service)
+	bad := fmt.Errorf("service: %q must be a hostname or namespace/hostname", service)
 	namespace, host, found := strings.Cut(service, "/")
 	if !found {
 		if _, err := netip.ParseAddr(service); err == nil || isHostname(service) {
@@ -163,7 +164,7 @@ func isProviderName(s string) bool {
 func checkHTTP(c *httpProvider) (errs []error) {
 	if p := c.GetPathPrefix(); p != "" {
 		if _, err := url.Parse(p); err != nil || !strings.HasPrefix(p, "/") {
-			errs = append(errs, fmt.Errorf("pathPrefix: %q is not a path that begins with /", p))
+			errs = append(errs, fmt.Errorf("pathPrefix: %q must be a path that starts with /", p))
 		}
 	}
 	for _, l := range []struct {
@@ -175,7 +176,8 @@ func checkHTTP(c *httpProvider) (errs []error) {
 		{"headersToUpstreamOnAllow", c.GetHeadersToUpstreamOnAllow()},
 	} {
 		if slices.Contains(l.values, "*") {
-			errs = append(errs, fmt.Errorf("%s: * alone is not supported; write a name, or * at one end of it", l.name))
+			errs = append(errs, fmt.Errorf("%s: a bare * is not supported; use a header name, optionally with * at "+
+				"the start or end", l.name))
 		}
 	}
 	return errs

@@ -51,7 +51,7 @@ func (t *translator) rule(r *securityv1beta1.Rule) (*rbacv3.Policy, error) {
 
 func (t *translator) policy(r *securityv1beta1.Rule) (*rbacv3.Policy, error) {
 	if r == nil {
-		return nil, t.leaveOut("null is no rule")
+		return nil, t.leaveOut("the rule is null")
 	}
 	permissions, principals, err := t.conditions(r.GetWhen())
 	if err != nil {
@@ -107,7 +107,7 @@ func (t *translator) conditions(when []*securityv1beta1.Condition) ([]field[*rba
 }
 
 func (t *translator) leaveOut(why string) error {
-	t.dropped = append(t.dropped, why+": the rule is left out")
+	t.dropped = append(t.dropped, why+": the rule is ignored")
 	return errLeftOut
 }
 
@@ -120,10 +120,10 @@ func collect[M any](t *translator, fields []field[M], or func([]M) M, not func(M
 		f := &fields[i]
 		if f.httpOnly && t.target.TCP && len(f.values)+len(f.not) > 0 {
 			if t.allow {
-				t.dropped = append(t.dropped, f.path+" is HTTP only: on a TCP port the rule allows nothing")
+				t.dropped = append(t.dropped, f.path+" applies only to HTTP, so on a TCP port the rule allows nothing")
 				return nil, errLeftOut
 			}
-			t.dropped = append(t.dropped, f.path+" is HTTP only: on a TCP port the rule holds without it")
+			t.dropped = append(t.dropped, f.path+" applies only to HTTP, so on a TCP port the rule is enforced without it")
 			continue
 		}
 		if f.whole != nil {
@@ -185,7 +185,7 @@ func (t *translator) drop(path string, err error) error {
 	if t.allow {
 		return t.leaveOut(fmt.Sprintf("%s: %v", path, err))
 	}
-	t.dropped = append(t.dropped, fmt.Sprintf("%s: %v: the rule holds without it", path, err))
+	t.dropped = append(t.dropped, fmt.Sprintf("%s: %v: the rule is enforced without this value", path, err))
 	return nil
 }
 

@@ -69,7 +69,7 @@ func TestAddressOfTheClient(t *testing.T) {
 
 // With Target.Unvalidated a value that cannot be translated takes an ALLOW rule with it. A DENY rule becomes what it would be without the value.
 func TestValuesThatAreLeftOut(t *testing.T) {
-	const noAddress = `: "x" is neither an IP address nor a range such as 10.0.0.0/8`
+	const noAddress = `: "x" is not an IP address or a CIDR range such as 10.0.0.0/8`
 	for _, c := range []struct {
 		version            Version
 		rule, without, why string
@@ -78,10 +78,10 @@ func TestValuesThatAreLeftOut(t *testing.T) {
 		{V127, `from: [{source: {ipBlocks: [x, 10.0.0.1]}}]`, `from: [{source: {ipBlocks: [10.0.0.1]}}]`, "from[0].source.ipBlocks" + noAddress},
 		{Newest, `when: [{key: remote.ip, values: [x]}]`, ``, "when[0]" + noAddress},
 		{Newest, `when: [{key: destination.ip, notValues: [x]}]`, ``, "when[0]" + noAddress},
-		{Newest, `when: [{key: "request.headers[a", values: [b]}]`, ``, `when[0]: "[a" is not a name in brackets`},
-		{Newest, `when: [{key: "request.auth.claims.a]", values: [b]}]`, ``, `when[0]: ".a]" is not a name in brackets`},
+		{Newest, `when: [{key: "request.headers[a", values: [b]}]`, ``, `when[0]: "[a" must be a name in square brackets`},
+		{Newest, `when: [{key: "request.auth.claims.a]", values: [b]}]`, ``, `when[0]: ".a]" must be a name in square brackets`},
 		{Newest, `when: [{key: experimental.envoy.filters.a, values: [b]}]`, ``,
-			`when[0]: key "experimental.envoy.filters.a" is not of the form experimental.envoy.filters.<filter>[<key>]`},
+			`when[0]: invalid key "experimental.envoy.filters.a": expected experimental.envoy.filters.<filter>[<key>]`},
 	} {
 		target := helloworld
 		target.Version, target.Unvalidated = c.version, true
@@ -89,11 +89,11 @@ func TestValuesThatAreLeftOut(t *testing.T) {
 			return compiled(t, target, policyOf(t, "default", forHelloworld+`, action: `+action+`, rules: [{`+rule+`}]`))
 		}
 		said := func(end string) []Skipped { return []Skipped{{"default", "p", "rules[0]: " + c.why + end}} }
-		if got := rules("ALLOW", c.rule); len(got.Allow.Enforced.GetPolicies()) != 0 || !slices.Equal(got.Skipped, said(": the rule is left out")) {
+		if got := rules("ALLOW", c.rule); len(got.Allow.Enforced.GetPolicies()) != 0 || !slices.Equal(got.Skipped, said(": the rule is ignored")) {
 			t.Errorf("ALLOW %s: %v; skipped %v", c.rule, got.Allow.Enforced, got.Skipped)
 		}
 		got := rules("DENY", c.rule)
-		if !proto.Equal(got.Deny.Enforced, rules("DENY", c.without).Deny.Enforced) || !slices.Equal(got.Skipped, said(": the rule holds without it")) {
+		if !proto.Equal(got.Deny.Enforced, rules("DENY", c.without).Deny.Enforced) || !slices.Equal(got.Skipped, said(": the rule is enforced without this value")) {
 			t.Errorf("DENY %s: %v; skipped %v", c.rule, got.Deny.Enforced, got.Skipped)
 		}
 	}
@@ -116,7 +116,7 @@ func TestFieldsOfLaterReleases(t *testing.T) {
 	target.Version, target.Unvalidated = V124, true
 	for _, action := range []string{"ALLOW", "DENY", "AUDIT", "CUSTOM"} {
 		p := policyOf(t, "default", forHelloworld+`, action: `+action+`, rules: [{from: [{source: {serviceAccounts: [a]}}]}]`)
-		const want = "AuthorizationPolicy default/p: rules[0].from[0].source.serviceAccounts: istiod 1.24.0 does not know this field; it came with 1.25"
+		const want = "AuthorizationPolicy default/p: rules[0].from[0].source.serviceAccounts: not supported by istiod 1.24.0; requires 1.25 or later"
 		if _, err := Compile([]Policy{p}, target); err == nil || err.Error() != want {
 			t.Errorf("%s: %v", action, err)
 		}

@@ -106,7 +106,7 @@ func fixedPath(names ...string) func() ([]string, error) {
 // bracketedName reads "[a]". Brackets inside are part of the name.
 func bracketedName(s string) (string, error) {
 	if !strings.HasPrefix(s, "[") || !strings.HasSuffix(s, "]") {
-		return "", fmt.Errorf("%q is not a name in brackets", s)
+		return "", fmt.Errorf("%q must be a name in square brackets", s)
 	}
 	return strings.TrimPrefix(strings.TrimSuffix(s, "]"), "["), nil
 }
@@ -138,8 +138,8 @@ func (t *translator) literal(v string, quoted bool, since string) string {
 	if q == v || quoted {
 		return q
 	}
-	note := fmt.Sprintf("istiod %s puts %q into a regular expression without quoting, so that it stands for other identities too; "+
-		"leave out characters such as \".\", or use istiod %s or later", t.target.Version, v, since)
+	note := fmt.Sprintf("istiod %s does not escape %q in the regular expression it generates, so the value also "+
+		"matches other identities; avoid characters such as \".\", or upgrade to istiod %s or later", t.target.Version, v, since)
 	if !slices.Contains(t.notes, note) {
 		t.notes = append(t.notes, note)
 	}
@@ -170,7 +170,7 @@ func (t *translator) sourceNamespace(v string) (*rbacv3.Principal, error) {
 // serviceAccount matches "name" of the policy's own namespace, or "namespace/name".
 func (t *translator) serviceAccount(v string) (*rbacv3.Principal, error) {
 	if !t.target.Version.serviceAccounts() {
-		return nil, refuse("istiod %s does not know this field; it came with 1.25", t.target.Version)
+		return nil, refuse("not supported by istiod %s; requires 1.25 or later", t.target.Version)
 	}
 	ns, sa, ok := strings.Cut(v, "/")
 	if !ok {
@@ -183,7 +183,7 @@ func (t *translator) serviceAccount(v string) (*rbacv3.Principal, error) {
 
 func (t *translator) trustDomain(v string) (*rbacv3.Principal, error) {
 	if !t.target.Version.trustDomains() {
-		return nil, refuse("istiod %s does not know this field; it came with 1.30.2", t.target.Version)
+		return nil, refuse("not supported by istiod %s; requires 1.30.2 or later", t.target.Version)
 	}
 	if v == "*" {
 		return peer(prefix(spiffe))

@@ -62,137 +62,185 @@ const (
 // traps is what is said. {0}, {1} … are the arguments that the code which finds the trap gives.
 var traps = [trapCount]struct{ id, text, fix string }{
 	trapServiceMissing: {"target-missing",
-		"There is no {0}, so nobody enforces this policy.",
-		"Correct the name. A policy can only name objects of its own namespace."},
+		"{0} does not exist, so this policy is not enforced.",
+		"Correct the name. A policy can only target resources in its own namespace."},
 	trapServiceElsewhere: {"target-other-namespace",
-		"There is no {0}, only {1}. A policy can only name objects of its own namespace, so nobody enforces this one.",
+		"{0} does not exist, but {1} does. A policy can only target resources in its own namespace, so this policy " +
+			"is not enforced.",
 		"Move the policy to namespace {2}."},
 	trapGatewayMissing: {"gateway-missing",
-		"There is no {0}, so nobody enforces this policy.",
-		"Correct the name, or create the waypoint: istioctl waypoint apply."},
+		"{0} does not exist, so this policy is not enforced.",
+		"Correct the name, or create the waypoint with istioctl waypoint apply."},
 	trapGatewayElsewhere: {"gateway-other-namespace",
-		"There is no {0}, only {1}. A policy for a Gateway has to be in the Gateway's namespace, so nobody enforces this one.",
-		"Move the policy to namespace {2}, where it holds for everything behind that Gateway; or name the Service in targetRefs instead."},
+		"{0} does not exist, but {1} does. A policy must be in the same namespace as the Gateway it targets, so this " +
+			"policy is not enforced.",
+		"Move the policy to namespace {2}, where it applies to all traffic through that Gateway, or target the " +
+			"Service in targetRefs instead."},
 	trapTargetKind: {"target-kind",
-		"A policy cannot be attached to kind {0} of group {1}, so nobody enforces it there.",
-		"Name a Service (group \"\"), a ServiceEntry (group networking.istio.io), a Gateway or a GatewayClass (group gateway.networking.k8s.io)."},
+		"Policies cannot target kind {0} in group {1}, so this reference has no effect.",
+		"Target a Service (group \"\"), a ServiceEntry (group networking.istio.io), or a Gateway or GatewayClass " +
+			"(group gateway.networking.k8s.io)."},
 	trapTargetNamespace: {"target-namespace",
-		"The target is in namespace {0} and the policy in {1}. That is not supported: the reference matches nothing.",
-		"Move the policy to namespace {0} and leave out the namespace in targetRefs."},
+		"The target is in namespace {0}, but the policy is in {1}. Cross-namespace references are not supported, so " +
+			"this reference has no effect.",
+		"Move the policy to namespace {0} and remove the namespace from targetRefs."},
 	trapClassOutsideRoot: {"gatewayclass-outside-root",
-		"A policy for all waypoints counts in the root namespace only, which is {1}; this one is in {0}, so nobody enforces it.",
-		"Move the policy to namespace {1}; or name a Gateway of namespace {0}."},
+		"A policy that targets a GatewayClass must be in the root namespace, {1}. This policy is in {0}, so it is " +
+			"not enforced.",
+		"Move the policy to namespace {1}, or target a Gateway in namespace {0}."},
 	trapClassName: {"gatewayclass-name",
-		"Istio knows policies for GatewayClass istio-waypoint only; nobody enforces one for {0}.",
-		"Write istio-waypoint, or name the Gateways one by one."},
+		"The only GatewayClass that a policy can target is istio-waypoint. This policy targets {0}, so it is not " +
+			"enforced.",
+		"Target GatewayClass istio-waypoint, or list the Gateways individually."},
 	trapClassVersion: {"gatewayclass-version",
-		"Istio {0} does not know policies for a GatewayClass; nobody enforces this one. They came with 1.25.",
-		"Name the Gateways one by one."},
+		"Istio {0} does not support policies that target a GatewayClass, so this policy is not enforced. Support was " +
+			"added in 1.25.",
+		"List the Gateways individually in targetRefs."},
 	trapNoWaypoint: {"target-without-waypoint",
-		"No traffic to {0} is led through a waypoint, and only a waypoint looks at a policy with targetRefs. Nobody enforces this one.",
-		"Label the Service or its namespace istio.io/use-waypoint: <name of the waypoint>. If the policy needs no HTTP attributes, select the pods with a selector instead."},
+		"{0} does not use a waypoint. Only waypoints enforce policies that target a Service, so this policy is not " +
+			"enforced.",
+		"Label the Service or its namespace with istio.io/use-waypoint: <waypoint name>. If the policy needs no HTTP " +
+			"attributes, you can use a selector instead."},
 	trapNoWaypointSidecars: {"target-without-waypoint",
-		"The pods of {0} have sidecars, and a sidecar does not look at policies with targetRefs. Nobody enforces this one.",
-		"Select the pods with a selector instead of targetRefs."},
+		"The pods of {0} use sidecars, which ignore policies with targetRefs, so this policy is not enforced.",
+		"Use a selector instead of targetRefs."},
 	trapWaypointMissing: {"waypoint-missing",
-		"{0} is to use waypoint {1}, which does not exist. Traffic goes to the pods without one, and nobody enforces this policy.",
-		"Create the waypoint, or correct the label istio.io/use-waypoint."},
+		"{0} is labeled to use waypoint {1}, which does not exist. Traffic goes directly to the pods, so this policy " +
+			"is not enforced.",
+		"Create the waypoint, or correct the istio.io/use-waypoint label."},
 	trapNotAWaypoint: {"waypoint-missing",
-		"{0} is to use {1} as its waypoint, which is of class {2} and none. Traffic goes to the pods without a waypoint, and nobody enforces this policy.",
-		"Correct the label istio.io/use-waypoint, or make a Gateway of class istio-waypoint."},
+		"{0} is labeled to use {1} as its waypoint, but that Gateway has class {2} and is not a waypoint. Traffic " +
+			"goes directly to the pods, so this policy is not enforced.",
+		"Correct the istio.io/use-waypoint label, or create a Gateway of class istio-waypoint."},
 	trapWaypointFor: {"waypoint-for",
-		"{1} is labelled istio.io/waypoint-for: {2}, so traffic to {0} does not go through it, and nobody enforces this policy.",
-		"Label the waypoint istio.io/waypoint-for: service, or all."},
+		"{1} is labeled istio.io/waypoint-for: {2}, so it does not handle traffic to {0} and this policy is not enforced.",
+		"Set the waypoint's istio.io/waypoint-for label to service or all."},
 	trapWaypointForNone: {"waypoint-for",
-		"{0} is labelled istio.io/waypoint-for: none, so nothing goes through it, and nobody enforces this policy.",
-		"Label the waypoint istio.io/waypoint-for: service, workload or all."},
+		"{0} is labeled istio.io/waypoint-for: none, so it handles no traffic and this policy is not enforced.",
+		"Set the waypoint's istio.io/waypoint-for label to service, workload or all."},
 	trapSelectsNothing: {"selects-nothing",
-		"The selector matches no pod of namespace {0}, so nobody enforces this policy.",
-		"Correct the labels. They are those of the pods, not those of the Service or the Deployment."},
+		"The selector matches no pods in namespace {0}, so this policy is not enforced.",
+		"Correct the labels. The selector must match the labels of the pods, not those of the Service or Deployment."},
 	trapEmptySelector: {"empty-selector",
-		"The selector {} selects no pod in ambient mode: no ztunnel enforces this policy. (Sidecars take it for all pods.)",
-		"Leave out the selector: then the policy is for the whole namespace."},
+		"In ambient mode, an empty selector ({}) matches no pods, so ztunnel does not enforce this policy. (With " +
+			"sidecars, it matches all pods.)",
+		"Remove the selector to apply the policy to the whole namespace."},
 	trapSelectsWaypoint: {"selects-waypoint",
-		"The selector matches the pods of waypoint {0}. A waypoint does not look at selectors, so it does not enforce this policy.",
-		"Write targetRefs: [{group: gateway.networking.k8s.io, kind: Gateway, name: {1}}]."},
+		"The selector matches the pods of waypoint {0}. Waypoints ignore policies with a selector, so the waypoint " +
+			"does not enforce this policy.",
+		"Use targetRefs: [{group: gateway.networking.k8s.io, kind: Gateway, name: {1}}]."},
 	trapNotInMesh: {"not-in-mesh",
-		"Not in the mesh: {0}, without a sidecar and outside of ambient mode. Nobody enforces the policy there.",
-		"Label the namespace istio.io/dataplane-mode: ambient."},
+		"This policy is not enforced for workloads outside the mesh (no sidecar and not in ambient mode): {0}.",
+		"Label the namespace with istio.io/dataplane-mode: ambient."},
 	trapActionAtZtunnel: {"action-at-ztunnel",
-		"ztunnel knows ALLOW and DENY only. It does not get this policy with action {0}, which is enforced nowhere for {1}.",
-		"Let a waypoint enforce it: name the Service in targetRefs instead of the selector."},
+		"ztunnel supports only ALLOW and DENY, so this {0} policy is not enforced for {1}.",
+		"Replace the selector with targetRefs to the Service, so that a waypoint enforces the policy."},
 	trapDryRunNotSent: {"dry-run-at-ztunnel",
-		"istiod does not send dry-run policies to ztunnel unless AMBIENT_ENABLE_DRY_RUN_AUTHORIZATION_POLICY is set (and ztunnel is 1.29 or newer). Nothing is denied, and nothing is reported either.",
-		"Set that on istiod; or name the Service in targetRefs, and read the waypoint's metrics."},
+		"This dry-run policy has no effect and logs nothing. istiod sends dry-run policies to ztunnel only if " +
+			"AMBIENT_ENABLE_DRY_RUN_AUTHORIZATION_POLICY is set, and ztunnel must be 1.29 or later.",
+		"Set that variable on istiod, or target the Service in targetRefs and check the waypoint's metrics."},
 	trapDryRunEnforced: {"dry-run-enforced",
-		"With Istio {0} ztunnel enforces this policy although it is marked as a dry run: the annotation is not looked at before 1.29.",
-		"Do not try out policies by selector in ambient mode; name the Service in targetRefs, where the waypoint honours the annotation."},
+		"In Istio {0}, ztunnel enforces this policy even though it is marked as a dry run. The annotation is ignored " +
+			"before 1.29.",
+		"For a dry run in ambient mode, replace the selector with targetRefs to the Service. Waypoints support the " +
+			"annotation."},
 	trapDryRunCustom: {"dry-run-enforced",
-		"A dry run of action CUSTOM is enforced as a DENY rule by the waypoint: what it matches is refused.",
-		"Remove the policy, or the annotation."},
+		"The waypoint enforces a dry-run CUSTOM policy as a DENY rule, so matching requests are denied.",
+		"Remove the policy or its dry-run annotation."},
 	trapL7DenyNever: {"l7-at-ztunnel",
-		"The rule needs HTTP ({0}), and only ztunnel enforces this policy for {1}. Without HTTP nothing is left of that part of the rule, and such a rule matches no connection: it denies nothing. (istiod's status message may say that it denies more.)",
-		"Let a waypoint enforce it: name the Service in targetRefs instead of the selector."},
+		"The rule uses HTTP attributes ({0}), but for {1} only ztunnel enforces this policy, and ztunnel cannot " +
+			"inspect HTTP. Without those attributes, part of the rule is empty, so the rule denies nothing (even " +
+			"if istiod's status message warns that it denies more).",
+		"Replace the selector with targetRefs to the Service, so that a waypoint enforces the policy."},
 	trapTrustDomainNever: {"trust-domains-at-ztunnel",
-		"ztunnel does not know trust domains. Without them nothing is left in that part of the rule, and such a rule matches no connection.",
-		"Name principals, such as example.org/ns/<namespace>/sa/<account>; or let a waypoint enforce the policy: name the Service in targetRefs."},
+		"ztunnel does not support trustDomains. Without that field, part of the rule is empty, so the rule matches " +
+			"no connections.",
+		"Use principals such as example.org/ns/<namespace>/sa/<account>, or target the Service in targetRefs so that " +
+			"a waypoint enforces the policy."},
 	trapWaypointDenied: {"waypoint-denied",
-		"Behind {0} the pods' ztunnels see the waypoint as the client, not the one who called. No ALLOW rule here is for {1}, so everything that comes through the waypoint is denied.",
-		"Add principal {1} to an ALLOW policy for these pods, and move the rules about clients to a policy with targetRefs, which the waypoint enforces."},
+		"For traffic through {0}, ztunnel sees the waypoint's identity instead of the original client's. No ALLOW " +
+			"rule matches {1}, so all traffic from the waypoint is denied.",
+		"Add principal {1} to an ALLOW policy for these pods. Move the rules about clients to a policy with " +
+			"targetRefs, which the waypoint enforces."},
 	trapWaypointDeniedByRule: {"waypoint-denied",
-		"Behind {0} the pods' ztunnels see the waypoint as the client, not the one who called. This DENY rule is also for {1}, so everything that comes through the waypoint is denied.",
-		"Except {1} (notPrincipals), and move the rules about clients to a policy with targetRefs, which the waypoint enforces."},
+		"For traffic through {0}, ztunnel sees the waypoint's identity instead of the original client's. This DENY " +
+			"rule also matches {1}, so all traffic from the waypoint is denied.",
+		"Add {1} to notPrincipals. Move the rules about clients to a policy with targetRefs, which the waypoint enforces."},
 	trapClientHidden: {"sees-waypoint-identity",
-		"Behind {0} the pods' ztunnels see the waypoint as the client, not the one who called. This rule does not match what comes through the waypoint: whom it is to keep out gets in that way.",
-		"Put the rule into a policy with targetRefs (the Service, or Gateway {1}), which the waypoint enforces with the real client's identity. Keep this one for connections that do not go through the waypoint."},
+		"For traffic through {0}, ztunnel sees the waypoint's identity instead of the original client's. This rule " +
+			"does not match the waypoint, so the clients it should deny can still connect through the waypoint.",
+		"Copy the rule to a policy that targets the Service or Gateway {1}, so that the waypoint checks the original " +
+			"client's identity. Keep this policy for connections that bypass the waypoint."},
 	trapL7Allow: {"l7-at-ztunnel",
-		"The rule needs HTTP ({0}), and only ztunnel enforces this policy for {1}. istiod leaves the rule out: it allows nothing. With no other ALLOW rule every connection is denied.",
-		"Let a waypoint enforce it: name the Service in targetRefs instead of the selector. For ztunnel, write an ALLOW policy without HTTP attributes, such as one for the waypoint's principal."},
+		"The rule uses HTTP attributes ({0}), but for {1} only ztunnel enforces this policy, and ztunnel cannot " +
+			"inspect HTTP. istiod drops the rule, so it allows nothing. Unless another ALLOW rule matches, all " +
+			"connections are denied.",
+		"Replace the selector with targetRefs to the Service, so that a waypoint enforces the policy. For ztunnel, " +
+			"write an ALLOW policy without HTTP attributes, for example one that allows the waypoint's principal."},
 	trapL7Deny: {"l7-at-ztunnel",
-		"The rule needs HTTP ({0}), and only ztunnel enforces this policy for {1}. It enforces the rest of the rule, and so denies more than is written: every connection, whatever its requests.",
-		"Let a waypoint enforce it: name the Service in targetRefs instead of the selector."},
+		"The rule uses HTTP attributes ({0}), but for {1} only ztunnel enforces this policy, and ztunnel cannot " +
+			"inspect HTTP. It enforces the rest of the rule, so it denies whole connections regardless of the " +
+			"requests they carry.",
+		"Replace the selector with targetRefs to the Service, so that a waypoint enforces the policy."},
 	trapTrustDomain: {"trust-domains-at-ztunnel",
-		"ztunnel does not know trust domains, and istiod sends the rule without them: it is for identities of every trust domain.",
-		"Name principals, such as example.org/ns/<namespace>/sa/<account>; or let a waypoint enforce the policy: name the Service in targetRefs."},
+		"ztunnel does not support trustDomains, so istiod removes that field and the rule matches identities from " +
+			"any trust domain.",
+		"Use principals such as example.org/ns/<namespace>/sa/<account>, or target the Service in targetRefs so that " +
+			"a waypoint enforces the policy."},
 	trapSelectorBehindWaypoint: {"selector-behind-waypoint",
-		"Traffic to {1} goes through {0}, which does not look at selectors. The pods' own proxies enforce this policy, without HTTP attributes, on what the waypoint sends on to them.",
-		"For rules about clients or HTTP, name the Service in targetRefs instead of the selector. Keep a policy by selector only to say who may connect to the pods: the waypoint."},
+		"Traffic to {1} goes through {0}, which ignores policies with a selector. Only the destination's ztunnel or " +
+			"sidecar enforces this policy, without HTTP attributes, on connections from the waypoint.",
+		"For rules about clients or HTTP, replace the selector with targetRefs to the Service. Use a selector policy " +
+			"only to restrict access to the pods to the waypoint."},
 	trapNamespaceWide: {"namespace-wide-not-at-waypoint",
-		"Traffic to {1} goes through {0}, which enforces no policy of a whole namespace or mesh. Only the pods' own proxies do, without HTTP attributes, on what the waypoint sends on to them.",
-		"Write a policy with targetRefs: the Services; Gateway {2}, which holds for all that use that waypoint, whatever their namespace; or, in the root namespace, GatewayClass istio-waypoint."},
+		"Traffic to {1} goes through {0}, which does not enforce namespace-wide or mesh-wide policies. Only the " +
+			"destination's ztunnel or sidecar enforces this policy, without HTTP attributes, on connections from " +
+			"the waypoint.",
+		"Write a policy with targetRefs. Target the Services, Gateway {2} (all traffic through that waypoint, for " +
+			"any namespace), or GatewayClass istio-waypoint (from the root namespace)."},
 	trapIPDeny: {"ip-at-waypoint",
-		"The rule is about the address of the connection ({0}). With Envoy as the waypoint that is an address inside the proxy, so the rule denies nobody. gowaypoint compares with the address of the client's pod.",
-		"Name principals or namespaces, which cannot be borrowed as addresses can."},
+		"The rule matches on the connection's source IP ({0}). An Envoy waypoint compares it with a proxy-internal " +
+			"address, so the rule denies no clients. gowaypoint compares it with the client pod's IP.",
+		"Use principals or namespaces. Unlike an IP address, an identity cannot be taken over by another pod."},
 	trapIPAllow: {"ip-at-waypoint",
-		"The rule is about the address of the connection ({0}). With Envoy as the waypoint that is an address inside the proxy, so the rule allows nobody. gowaypoint compares with the address of the client's pod.",
-		"Name principals or namespaces, which cannot be borrowed as addresses can."},
+		"The rule matches on the connection's source IP ({0}). An Envoy waypoint compares it with a proxy-internal " +
+			"address, so the rule allows no clients. gowaypoint compares it with the client pod's IP.",
+		"Use principals or namespaces. Unlike an IP address, an identity cannot be taken over by another pod."},
 	trapSpiffe: {"spiffe-prefix",
-		"{0} never matches: a principal is written without spiffe://.",
-		"Write {1}."},
+		"{0} never matches because principals must be written without the spiffe:// prefix.",
+		"Use {1}."},
 	trapAddressAsPrincipal: {"address-as-principal",
-		"{0} is an address, and no certificate has such a principal: it never matches.",
-		"Write it under ipBlocks."},
+		"{0} is an IP address, not a principal, so it never matches.",
+		"Move it to ipBlocks."},
 	trapTCPPortAllow: {"l7-on-tcp-port",
-		"The rule needs HTTP ({0}), and {1} has ports that are not declared as HTTP: {2}. There the rule allows nothing, and with no other ALLOW rule every connection is denied.",
-		"Declare the protocol (appProtocol: http, or a port name such as http-web), or write a rule without HTTP attributes for these ports."},
+		"The rule uses HTTP attributes ({0}), but {1} has ports that are not declared as HTTP: {2}. On those ports " +
+			"the rule allows nothing. Unless another ALLOW rule matches, all connections to them are denied.",
+		"Declare the protocol (appProtocol: http, or a port name such as http-web), or add a rule without HTTP " +
+			"attributes for these ports."},
 	trapTCPPortDeny: {"l7-on-tcp-port",
-		"The rule needs HTTP ({0}), and {1} has ports that are not declared as HTTP: {2}. There the rule holds without it and denies more than is written.",
-		"Declare the protocol (appProtocol: http, or a port name such as http-web), or add the HTTP ports to the rule: ports."},
+		"The rule uses HTTP attributes ({0}), but {1} has ports that are not declared as HTTP: {2}. On those ports " +
+			"the rule is enforced without the HTTP attributes, so it denies more than intended.",
+		"Declare the protocol (appProtocol: http, or a port name such as http-web), or limit the rule to the HTTP " +
+			"ports with the ports field."},
 	trapGatewaysToo: {"gateways-too",
-		"{0} enforces this policy too, since it has no selector. Clients from outside of the mesh have no identity there, and an ALLOW rule about clients lets none of them in.",
-		"Add an ALLOW policy with targetRefs: [Gateway {1}] for what may come from outside; or select the workloads that are meant."},
+		"{0} also enforces this policy because the policy has no selector. Clients outside the mesh have no " +
+			"identity, so an ALLOW rule that requires an identity does not admit them.",
+		"Add an ALLOW policy that targets Gateway {1} for external traffic, or add a selector for the intended workloads."},
 	trapSelectorAndTargetRefs: {"selector-and-targetrefs",
-		"The policy has targetRefs, so nobody looks at its selector. The API server refuses such a policy now.",
-		"Leave out one of the two. To guard pods twice, write two policies."},
+		"The policy has targetRefs, so its selector is ignored. Current Istio versions reject a policy that has both.",
+		"Remove one of the two. To enforce rules at both the waypoint and the pods, write two policies."},
 	trapHeadless: {"headless",
-		"{0} is headless: its clients dial the pods' own addresses, and such traffic does not go through a waypoint for services.",
-		"Label the waypoint istio.io/waypoint-for: all and the pods istio.io/use-waypoint, and name the Gateway in targetRefs; or give the Service an address."},
+		"{0} is headless, so clients connect directly to pod IPs. A waypoint for services does not handle that traffic.",
+		"Label the waypoint with istio.io/waypoint-for: all, label the pods with istio.io/use-waypoint, and target " +
+			"the Gateway in targetRefs. Alternatively, give the Service a cluster IP."},
 	trapAroundWaypoint: {"around-waypoint",
-		"Who does not go through the waypoint meets no policy with targetRefs: who dials a pod of {0} by its own address, a client with a sidecar, an ingress gateway (unless the Service is labelled istio.io/ingress-use-waypoint: true). No ALLOW policy for these pods keeps them out.",
+		"Clients that bypass the waypoint also bypass policies with targetRefs, and no ALLOW policy protects the " +
+			"pods of {0}. This affects clients that connect to a pod IP, clients with a sidecar, and ingress " +
+			"gateways (unless the Service is labeled istio.io/ingress-use-waypoint: true).",
 		"Add an ALLOW policy with a selector for these pods and principals: [{1}]."},
 	trapWaypointUnused: {"waypoint-unused",
-		"No Service and no workload is led through {0}, so there is nothing yet that this policy guards.",
-		"Label Services or their namespace istio.io/use-waypoint: {1}."},
+		"No Service or workload uses {0}, so this policy does not protect anything yet.",
+		"Label Services or their namespace with istio.io/use-waypoint: {1}."},
 }
 
 // gravity is the order of traps in an answer.

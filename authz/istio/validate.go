@@ -25,7 +25,7 @@ func (p *Policy) Validate(v Version) error {
 }
 
 func unknownAction(p *Policy) error {
-	return fmt.Errorf("action: %s is none of ALLOW, DENY, AUDIT and CUSTOM", p.Spec.GetAction())
+	return fmt.Errorf("action: invalid value %s: must be ALLOW, DENY, AUDIT or CUSTOM", p.Spec.GetAction())
 }
 
 // validate finds what keeps a policy out of a cluster: istiod's admission webhook would refuse it, or the waypoint that gets it. Where
@@ -39,9 +39,9 @@ func validate(p *Policy, v Version) []error {
 	custom := p.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_CUSTOM
 	switch {
 	case custom && len(p.Spec.GetRules()) > 0 && p.Spec.GetProvider().GetName() == "":
-		c.add("provider.name", errors.New("empty; action CUSTOM needs the name of an extension provider"))
+		c.add("provider.name", errors.New("must not be empty: action CUSTOM requires the name of an extension provider"))
 	case !custom && p.Spec.GetProvider() != nil:
-		c.add("provider", fmt.Errorf("only action CUSTOM has one, and this is %s", p.Spec.GetAction()))
+		c.add("provider", fmt.Errorf("only allowed with action CUSTOM, not %s", p.Spec.GetAction()))
 	}
 	for i, r := range p.Spec.GetRules() {
 		path := fmt.Sprintf("rules[%d]", i)
@@ -79,7 +79,7 @@ func (c *checker) add(path string, err error) {
 func (c *checker) values(path string, values []string, check func(string) error) {
 	for _, v := range values {
 		if v == "" {
-			c.add(path, errors.New("an empty value"))
+			c.add(path, errors.New("values must not be empty"))
 		} else if check != nil {
 			c.add(path, check(v))
 		}
@@ -90,7 +90,8 @@ func (c *checker) values(path string, values []string, check func(string) error)
 func (c *checker) attachment(p attachable) {
 	for k, v := range p.GetSelector().GetMatchLabels() {
 		if k == "" || strings.Contains(k+v, "*") {
-			c.add("selector.matchLabels", fmt.Errorf("%q: %q; a label has a name, and no wildcards", k, v))
+			c.add("selector.matchLabels", fmt.Errorf("invalid label %q: %q: the key must not be empty, and wildcards "+
+				"are not allowed", k, v))
 		}
 	}
 	set := 0
@@ -111,19 +112,21 @@ func (c *checker) attachment(p attachable) {
 			c.add(path+".name", errors.New("empty"))
 		}
 		if ref.GetNamespace() != "" {
-			c.add(path+".namespace", fmt.Errorf("%q; a policy can only target objects of its own namespace, so leave this out", ref.GetNamespace()))
+			c.add(path+".namespace", fmt.Errorf("remove %q: a policy can only target resources in its own namespace", ref.GetNamespace()))
 		}
 		switch {
 		case !knownTarget(ref):
-			c.add(path+".kind", fmt.Errorf("%q of group %q; known are Service (group \"\"), ServiceEntry (%s), Gateway and GatewayClass (%s)",
+			c.add(path+".kind", fmt.Errorf("unsupported kind %q in group %q; supported kinds are Service (group "+
+				"\"\"), ServiceEntry (%s), Gateway and GatewayClass (%s)",
 				ref.GetKind(), ref.GetGroup(), istioGroup, gatewayGroup))
 		case ref.GetKind() == "GatewayClass" && !c.version.ownNamespaces():
-			c.add(path+".kind", fmt.Errorf("istiod %s does not know policies for a GatewayClass; they came with 1.25", c.version))
+			c.add(path+".kind", fmt.Errorf("istiod %s does not support policies that target a GatewayClass; requires "+
+				"1.25 or later", c.version))
 		}
 	}
 }
 
-var errCustom = errors.New("action CUSTOM has no rules by identity")
+var errCustom = errors.New("identity fields are not supported with action CUSTOM")
 
 func (c *checker) source(path string, s *securityv1beta1.Source, custom bool) {
 	// Where a list stands in the object, and what its values must be. Identities are those that CUSTOM does not have.
@@ -153,20 +156,20 @@ func (c *checker) source(path string, s *securityv1beta1.Source, custom bool) {
 		}
 	}
 	if empty {
-		c.add(path, errors.New("empty; leave out `from` to match everybody"))
+		c.add(path, errors.New("must not be empty; omit `from` to match all clients"))
 	}
 	accounts := len(s.GetServiceAccounts()) + len(s.GetNotServiceAccounts())
 	if accounts > 0 && len(s.GetPrincipals())+len(s.GetNotPrincipals())+len(s.GetNamespaces())+len(s.GetNotNamespaces()) > 0 {
-		c.add(path, errors.New("serviceAccounts cannot stand beside principals or namespaces"))
+		c.add(path, errors.New("serviceAccounts cannot be combined with principals or namespaces"))
 	}
 	for _, l := range [][]string{s.GetServiceAccounts(), s.GetNotServiceAccounts()} {
 		c.add(path+".serviceAccounts", atMostAccounts(l))
 	}
 	if accounts > 0 && !c.version.serviceAccounts() {
-		c.add(path+".serviceAccounts", fmt.Errorf("istiod %s does not know this field; it came with 1.25", c.version))
+		c.add(path+".serviceAccounts", fmt.Errorf("not supported by istiod %s; requires 1.25 or later", c.version))
 	}
 	if len(s.GetTrustDomains())+len(s.GetNotTrustDomains()) > 0 && !c.version.trustDomains() {
-		c.add(path+".trustDomains", fmt.Errorf("istiod %s does not know this field; it came with 1.30.2", c.version))
+		c.add(path+".trustDomains", fmt.Errorf("not supported by istiod %s; requires 1.30.2 or later", c.version))
 	}
 }
 
@@ -187,7 +190,7 @@ func (c *checker) operation(path string, o *securityv1beta1.Operation) {
 		c.values(path+"."+l.name, l.values, l.check)
 	}
 	if empty {
-		c.add(path, errors.New("empty; leave out `to` to match everything"))
+		c.add(path, errors.New("must not be empty; omit `to` to match all requests"))
 	}
 }
 
@@ -199,7 +202,7 @@ func (c *checker) condition(path string, w *securityv1beta1.Condition, custom bo
 		return
 	}
 	if len(w.GetValues())+len(w.GetNotValues()) == 0 {
-		c.add(path, errors.New("neither values nor notValues"))
+		c.add(path, errors.New("values or notValues must be set"))
 	}
 	c.values(path+".values", w.GetValues(), check)
 	c.values(path+".notValues", w.GetNotValues(), check)
@@ -232,29 +235,29 @@ func (c *checker) attribute(key string) (func(string) error, error) {
 		return nil, nil
 	case "source.serviceAccount":
 		if !c.version.serviceAccounts() {
-			return nil, unknown(fmt.Sprintf(" to istiod %s; it came with 1.25", c.version))
+			return nil, unknown(fmt.Sprintf(" in istiod %s; requires 1.25 or later", c.version))
 		}
 		return isServiceAccount, nil
 	case "source.trustDomain":
 		if !c.version.trustDomains() {
-			return nil, unknown(fmt.Sprintf(" to istiod %s; it came with 1.30.2", c.version))
+			return nil, unknown(fmt.Sprintf(" in istiod %s; requires 1.30.2 or later", c.version))
 		}
 		return isWildcard, nil
 	case "destination.namespace":
-		return nil, unknown("; a policy holds for its own namespace")
+		return nil, unknown("; a policy applies to its own namespace")
 	case "destination.name", "destination.user":
-		return nil, unknown("; name the service in targetRefs")
+		return nil, unknown("; use targetRefs to select the Service")
 	}
 	for _, p := range []string{"request.headers", "request.auth.claims", "experimental.envoy.filters."} {
 		if strings.HasPrefix(key, p) {
 			if open := strings.IndexByte(key, '['); !strings.HasSuffix(key, "]") || open < 1 || open >= len(key)-2 {
-				return nil, fmt.Errorf("%q: want a name in brackets after the attribute", key)
+				return nil, fmt.Errorf("invalid key %q: expected a name in square brackets after the attribute", key)
 			}
 			return nil, nil
 		}
 	}
 	if strings.HasPrefix(key, "destination.labels") {
-		return nil, unknown("; name the service in targetRefs")
+		return nil, unknown("; use targetRefs to select the Service")
 	}
 	return nil, unknown("")
 }
@@ -272,7 +275,7 @@ func isPort(v string) error {
 // atMostAccounts is a limit of the API on a list of service accounts.
 func atMostAccounts(list []string) error {
 	if len(list) > 16 {
-		return fmt.Errorf("%d service accounts; at most 16 are allowed", len(list))
+		return fmt.Errorf("too many service accounts (%d): at most 16 are allowed", len(list))
 	}
 	return nil
 }
@@ -281,11 +284,11 @@ func isServiceAccount(v string) error {
 	ns, sa, ok := strings.Cut(v, "/")
 	switch {
 	case strings.Contains(v, "*"):
-		return fmt.Errorf("%q: a service account has no wildcards", v)
+		return fmt.Errorf("invalid service account %q: wildcards are not allowed", v)
 	case len(v) > 320:
 		return fmt.Errorf("%q is longer than 320 characters", v)
 	case ok && (ns == "" || sa == "" || strings.Contains(sa, "/")):
-		return fmt.Errorf("%q is neither a service account nor namespace/serviceAccount", v)
+		return fmt.Errorf("invalid service account %q: expected NAME or NAMESPACE/NAME", v)
 	}
 	return nil
 }
@@ -293,14 +296,14 @@ func isServiceAccount(v string) error {
 // isWildcard allows one wildcard, at either end.
 func isWildcard(v string) error {
 	if n := strings.Count(v, "*"); n > 1 || n == 1 && !strings.HasPrefix(v, "*") && !strings.HasSuffix(v, "*") {
-		return fmt.Errorf("%q: there may be one *, at the beginning or at the end", v)
+		return fmt.Errorf("invalid value %q: only one * is allowed, at the start or the end", v)
 	}
 	return nil
 }
 
 func isTrustDomain(v string) error {
 	if strings.Contains(v, "/") {
-		return fmt.Errorf("%q is no trust domain: it has a slash", v)
+		return fmt.Errorf("invalid trust domain %q: must not contain a slash", v)
 	}
 	return isWildcard(v)
 }
@@ -320,22 +323,22 @@ func (c *checker) isPath(v string) error {
 		switch {
 		case segment == "{*}" || segment == "{**}":
 			if strict && last {
-				return fmt.Errorf("%q: {**} has to be the last operator", v)
+				return fmt.Errorf("invalid path %q: {**} must be the last operator", v)
 			}
 			last = last || segment == "{**}"
 		case strings.ContainsAny(segment, "{}"):
-			return fmt.Errorf("%q: braces only stand around * or **, as a whole segment", v)
+			return fmt.Errorf("invalid path %q: braces are only allowed as {*} or {**}, and must be a whole segment", v)
 		case !isTemplate(v):
 		case strict && !pathCharacters.MatchString(segment):
-			return fmt.Errorf("%q: in a path with {*} or {**} a segment must not be empty nor hold characters such as *, as %q does", v, segment)
+			return fmt.Errorf("invalid path template %q: segment %q is empty or contains a reserved character such as *", v, segment)
 		case strings.Contains(segment, "*"):
-			return fmt.Errorf("%q: * in a path with {*} or {**}", v)
+			return fmt.Errorf("invalid path %q: a bare * cannot be combined with {*} or {**}", v)
 		}
 	}
 	if isTemplate(v) {
 		// The webhook takes items/{*} and //items/{*}, and istiod sends them; a waypoint's Envoy crashes on them.
 		if _, err := authz.ParseTemplate(envoyTemplate(v)); err != nil {
-			return fmt.Errorf("%q: the API server takes this, and no waypoint does: %w", v, err)
+			return fmt.Errorf("the API server accepts the path %q, but waypoints reject it: %w", v, err)
 		}
 	}
 	return nil

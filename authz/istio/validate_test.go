@@ -19,10 +19,10 @@ func TestValidateRules(t *testing.T) {
 	accounts := func(n int) string { return "[" + strings.Repeat("a, ", n-1) + "a]" }
 	long := strings.Repeat("a", 320)
 	const (
-		brackets    = ": want a name in brackets after the attribute"
-		noAccount   = " is neither a service account nor namespace/serviceAccount"
-		wildcard    = ": there may be one *, at the beginning or at the end"
-		noTrustHere = "from[0].source.trustDomains: istiod 1.27.0 does not know this field; it came with 1.30.2"
+		brackets    = ": expected a name in square brackets after the attribute"
+		noAccount   = ": expected NAME or NAMESPACE/NAME"
+		wildcard    = ": only one * is allowed, at the start or the end"
+		noTrustHere = "from[0].source.trustDomains: not supported by istiod 1.27.0; requires 1.30.2 or later"
 	)
 	for _, c := range []struct {
 		version    Version
@@ -31,28 +31,28 @@ func TestValidateRules(t *testing.T) {
 		{V124, `from: [{source: {namespaces: [a]}}]`, ""},
 		{V127, `from: [{source: {trustDomains: [a]}}]`, noTrustHere},
 		{V127, `from: [{source: {notTrustDomains: [a]}}]`, noTrustHere},
-		{V127, `when: [{key: source.trustDomain, values: [a]}]`, `when[0].key: unknown attribute "source.trustDomain" to istiod 1.27.0; it came with 1.30.2`},
+		{V127, `when: [{key: source.trustDomain, values: [a]}]`, `when[0].key: unknown attribute "source.trustDomain" in istiod 1.27.0; requires 1.30.2 or later`},
 
 		{Newest, `from: [{source: {trustDomains: ["*a", "a*"]}}]`, ""},
-		{Newest, `from: [{source: {trustDomains: ["*a*"]}}]`, `from[0].source.trustDomains: "*a*"` + wildcard},
-		{Newest, `from: [{source: {trustDomains: ["a*b"]}}]`, `from[0].source.trustDomains: "a*b"` + wildcard},
+		{Newest, `from: [{source: {trustDomains: ["*a*"]}}]`, `from[0].source.trustDomains: invalid value "*a*"` + wildcard},
+		{Newest, `from: [{source: {trustDomains: ["a*b"]}}]`, `from[0].source.trustDomains: invalid value "a*b"` + wildcard},
 
 		{Newest, `from: [{source: {serviceAccounts: [a/b, ` + long + `]}}]`, ""},
 		{Newest, `from: [{source: {serviceAccounts: [a` + long + `]}}]`, `from[0].source.serviceAccounts: "a` + long + `" is longer than 320 characters`},
-		{Newest, `from: [{source: {serviceAccounts: [/b]}}]`, `from[0].source.serviceAccounts: "/b"` + noAccount},
-		{Newest, `from: [{source: {serviceAccounts: [a/]}}]`, `from[0].source.serviceAccounts: "a/"` + noAccount},
-		{Newest, `from: [{source: {serviceAccounts: [a/b/c]}}]`, `from[0].source.serviceAccounts: "a/b/c"` + noAccount},
+		{Newest, `from: [{source: {serviceAccounts: [/b]}}]`, `from[0].source.serviceAccounts: invalid service account "/b"` + noAccount},
+		{Newest, `from: [{source: {serviceAccounts: [a/]}}]`, `from[0].source.serviceAccounts: invalid service account "a/"` + noAccount},
+		{Newest, `from: [{source: {serviceAccounts: [a/b/c]}}]`, `from[0].source.serviceAccounts: invalid service account "a/b/c"` + noAccount},
 		{Newest, `when: [{key: source.serviceAccount, values: ` + accounts(16) + `}]`, ""},
-		{Newest, `when: [{key: source.serviceAccount, values: ` + accounts(17) + `}]`, "when[0].values: 17 service accounts; at most 16 are allowed"},
-		{Newest, `when: [{key: source.serviceAccount, notValues: ` + accounts(17) + `}]`, "when[0].notValues: 17 service accounts; at most 16 are allowed"},
+		{Newest, `when: [{key: source.serviceAccount, values: ` + accounts(17) + `}]`, "when[0].values: too many service accounts (17): at most 16 are allowed"},
+		{Newest, `when: [{key: source.serviceAccount, notValues: ` + accounts(17) + `}]`, "when[0].notValues: too many service accounts (17): at most 16 are allowed"},
 
 		{Newest, `when: [{key: nothing}]`, `when[0].key: unknown attribute "nothing"`},
-		{Newest, `when: [{key: destination.port, values: [http]}]`, `when[0].values: "http" is not a port (0 to 65535)`},
-		{Newest, `when: [{key: connection.sni, notValues: [""]}]`, "when[0].notValues: an empty value"},
+		{Newest, `when: [{key: destination.port, values: [http]}]`, `when[0].values: invalid port "http": must be between 0 and 65535`},
+		{Newest, `when: [{key: connection.sni, notValues: [""]}]`, "when[0].notValues: values must not be empty"},
 		{Newest, `when: [{key: "request.headers[a]", values: [b]}]`, ""},
-		{Newest, `when: [{key: "request.headers[]", values: [b]}]`, `when[0].key: "request.headers[]"` + brackets},
-		{Newest, `when: [{key: "request.headers[name", values: [b]}]`, `when[0].key: "request.headers[name"` + brackets},
-		{Newest, `when: [{key: "request.headers.name]", values: [b]}]`, `when[0].key: "request.headers.name]"` + brackets},
+		{Newest, `when: [{key: "request.headers[]", values: [b]}]`, `when[0].key: invalid key "request.headers[]"` + brackets},
+		{Newest, `when: [{key: "request.headers[name", values: [b]}]`, `when[0].key: invalid key "request.headers[name"` + brackets},
+		{Newest, `when: [{key: "request.headers.name]", values: [b]}]`, `when[0].key: invalid key "request.headers.name]"` + brackets},
 	} {
 		p := policyOf(t, "default", `rules: [{`+c.rule+`}]`)
 		if err := p.Validate(c.version); problem(err, "AuthorizationPolicy default/p: rules[0].") != c.want {
@@ -86,7 +86,7 @@ func TestSourcesOfCustom(t *testing.T) {
 		"serviceAccounts": false, "notServiceAccounts": false, "trustDomains": false, "notTrustDomains": false,
 		"ipBlocks": true, "notIpBlocks": true, "remoteIpBlocks": true, "notRemoteIpBlocks": true,
 	} {
-		want := field + ": action CUSTOM has no rules by identity"
+		want := field + ": identity fields are not supported with action CUSTOM"
 		if taken {
 			want = ""
 		}
@@ -100,7 +100,7 @@ func TestSourcesOfCustom(t *testing.T) {
 // An action is a number in a message, and may be one that nobody knows.
 func TestValidateKnowsTheActions(t *testing.T) {
 	p := policyOf(t, "default", "action: 9")
-	if err := p.Validate(Newest); err == nil || !strings.HasSuffix(err.Error(), ": action: 9 is none of ALLOW, DENY, AUDIT and CUSTOM") {
+	if err := p.Validate(Newest); err == nil || !strings.HasSuffix(err.Error(), ": action: invalid value 9: must be ALLOW, DENY, AUDIT or CUSTOM") {
 		t.Error(err)
 	}
 }

@@ -37,7 +37,7 @@ func ParseVersion(s string) (Version, error) {
 	}
 	number, _, _ := strings.Cut(strings.TrimPrefix(s, "v"), "-")
 	parts := strings.Split(number, ".")
-	bad := fmt.Errorf("version %q: want one such as 1.27.3", s)
+	bad := fmt.Errorf("invalid Istio version %q: expected a version such as 1.27.3", s)
 	if len(parts) < 2 || len(parts) > 3 {
 		return 0, bad
 	}
@@ -53,7 +53,7 @@ func ParseVersion(s string) (Version, error) {
 	}
 	v := Version(min(n[1], 255)<<8 | min(n[2], 255))
 	if v < oldest {
-		return 0, fmt.Errorf("version %q: istiod before 1.24 configures waypoints in another way, which is not known here", s)
+		return 0, fmt.Errorf("unsupported Istio version %q: must be 1.24 or later", s)
 	}
 	if v > latest {
 		return V132, nil

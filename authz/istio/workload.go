@@ -36,9 +36,9 @@ func (t *Target) atZtunnel() bool { return t.Workload != nil && t.Workload.Mode 
 func (t *Target) excludesFromWorkload(namespace string, p attachable) string {
 	switch {
 	case len(targetRefs(p)) > 0:
-		return "has targetRefs, which only waypoints and gateways look at"
+		return "has targetRefs, so only waypoints and gateways enforce it"
 	case namespace != t.Workload.Namespace && namespace != t.RootNamespace:
-		return "is for another namespace"
+		return "applies to another namespace"
 	case !t.Workload.IsSelectedBy(p.GetSelector()):
 		return "selects other pods"
 	}
@@ -51,7 +51,7 @@ func (t *Target) notSent(p *Policy) string {
 		return ""
 	}
 	if action := p.Spec.GetAction(); action == customAction || action == auditAction {
-		return fmt.Sprintf("has action %s; ztunnel knows ALLOW and DENY only", action)
+		return fmt.Sprintf("has action %s, but ztunnel supports only ALLOW and DENY", action)
 	}
 	if dry, _ := strconv.ParseBool(p.Annotations[DryRun]); dry && t.Version.ztunnelDryRun() { // anything else counts as false
 		return "is a dry run, which istiod does not send to ztunnel"
@@ -63,9 +63,9 @@ func (t *Target) notSent(p *Policy) string {
 func sentToZtunnel(r *securityv1beta1.Rule, allow bool) (left *securityv1beta1.Rule, why string) {
 	e := atZtunnel(r, allow)
 	if lost := slices.Concat(e.http, e.dropped); len(lost) > 0 {
-		why = "ztunnel does not see " + strings.Join(lost, ", ") + ": the rule holds without it"
+		why = "ztunnel cannot evaluate " + strings.Join(lost, ", ") + ", so the rule is enforced without that condition"
 		if e.never {
-			why = "ztunnel does not see " + strings.Join(lost, ", ") + ": the rule matches nothing"
+			why = "ztunnel cannot evaluate " + strings.Join(lost, ", ") + ", so the rule matches nothing"
 		}
 	}
 	if e.never || r == nil {

@@ -20,10 +20,11 @@ func (o *Options) compile(sources []manifest.Source) (authz.Chain, error) {
 		return nil, plain(err)
 	}
 	if len(set.Chains) > 0 {
-		return nil, errors.New("the files have Envoy's configuration, and AuthorizationPolicy objects are wanted: waypoint authz convert makes them of it")
+		return nil, errors.New("the files contain Envoy configuration instead of AuthorizationPolicy resources: " +
+			"convert them with \"waypoint authz convert\"")
 	}
 	if len(set.Policies) == 0 {
-		return nil, errors.New("the files have no AuthorizationPolicy")
+		return nil, errors.New("no AuthorizationPolicy found in the files")
 	}
 	target, err := o.target(set)
 	if err != nil {
@@ -40,7 +41,7 @@ func (o *Options) compile(sources []manifest.Source) (authz.Chain, error) {
 			return nil, plain(set.Locate(err))
 		}
 		for _, n := range rules.Notes {
-			o.log().Info("a policy does not hold as it is written", slog.String("policy", n.Namespace+"/"+n.Name), slog.String("note", n.Text))
+			o.log().Info("policy is not enforced exactly as written", slog.String("policy", n.Namespace+"/"+n.Name), slog.String("note", n.Text))
 		}
 		part, err := rules.Chain()
 		if err != nil {
@@ -49,7 +50,7 @@ func (o *Options) compile(sources []manifest.Source) (authz.Chain, error) {
 		chain = append(chain, part...)
 	}
 	if len(chain) == 0 {
-		return nil, fmt.Errorf("none of the %d policies is for %s", len(set.Policies), manifest.ObjectName(target.Object))
+		return nil, fmt.Errorf("none of the %d policies applies to %s", len(set.Policies), manifest.ObjectName(target.Object))
 	}
 	o.tell(set)
 	return chain, nil
@@ -58,10 +59,11 @@ func (o *Options) compile(sources []manifest.Source) (authz.Chain, error) {
 // tell says what of the files the program has to do itself.
 func (o *Options) tell(set *manifest.Set) {
 	if n := len(set.Authentications); n > 0 {
-		o.log().Info("RequestAuthentication objects are not enforced: the program verifies tokens, and says with Options.Claims what is in them", slog.Int("objects", n))
+		o.log().Info("RequestAuthentication resources are not enforced; verify tokens in your application and pass "+
+			"their claims with Options.Claims", slog.Int("objects", n))
 	}
 	if mode := set.PathNormalization(); mode != "BASE" {
-		o.log().Info("MeshConfig has a pathNormalization: a guard wants it in Options.Paths", slog.String("mode", mode))
+		o.log().Info("MeshConfig sets pathNormalization; set the same mode in the middleware's Options.Paths", slog.String("mode", mode))
 	}
 }
 
@@ -77,7 +79,7 @@ func (o *Options) target(set *manifest.Set) (manifest.Target, error) {
 	}
 	target, err := set.Target(choice)
 	if err != nil {
-		return target, errors.New(strings.NewReplacer("--for", "Options.For", "--waypoint", "Options.For and a Gateway").Replace(err.Error()))
+		return target, errors.New(strings.NewReplacer("--for", "Options.For", "--waypoint", "Options.For with a Gateway").Replace(err.Error()))
 	}
 	return target, nil
 }
@@ -96,7 +98,8 @@ func onlyNamespace(set *manifest.Set) (string, error) {
 	case 1:
 		return all[0], nil
 	default:
-		return "", fmt.Errorf("the policies are for several namespaces (%s): say with Options.For which Service the program stands for", strings.Join(all, ", "))
+		return "", fmt.Errorf("the policies are in several namespaces (%s): set Options.For to the Service that this "+
+			"application implements", strings.Join(all, ", "))
 	}
 }
 
@@ -115,13 +118,15 @@ func (o *Options) pods(set *manifest.Set, target manifest.Target) (istio.Target,
 			continue
 		}
 		if o.For != "" {
-			return t, fmt.Errorf("%s: AuthorizationPolicy %s/%s has a selector: say with Options.Labels which labels the program's pods have", p.At("spec.selector"), p.Namespace, p.Name)
+			return t, fmt.Errorf("%s: AuthorizationPolicy %s/%s has a selector: set Options.Labels to the labels of "+
+				"this application's pods", p.At("spec.selector"), p.Namespace, p.Name)
 		}
 		if t.Workload.Labels == nil {
 			t.Workload.Labels = labels
 		}
 		if !maps.Equal(t.Workload.Labels, labels) {
-			return t, fmt.Errorf("%s: AuthorizationPolicy %s/%s selects other pods than a policy before it: say with Options.Labels which labels the program's pods have",
+			return t, fmt.Errorf("%s: AuthorizationPolicy %s/%s selects different pods than an earlier policy: set "+
+				"Options.Labels to the labels of this application's pods",
 				p.At("spec.selector"), p.Namespace, p.Name)
 		}
 	}

@@ -58,7 +58,7 @@ func ExampleParse() {
 	fmt.Println(err)
 	// Output:
 	// allowed by ns[shop]-policy[read]-rule[0]
-	// denied: no policy allows it
+	// denied: no ALLOW policy matched
 	// policies:1: document 1, AuthorizationPolicy: apiVersion is missing
 }
 

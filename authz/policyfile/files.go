@@ -32,7 +32,7 @@ type files struct {
 func (o *Options) read(paths []string) files {
 	r := fileReader{system: o.FS, seen: map[string]bool{}}
 	if len(paths) == 0 {
-		r.errs = append(r.errs, errors.New("no files: name one file or folder at least"))
+		r.errs = append(r.errs, errors.New("no input: specify at least one file or directory"))
 	}
 	for _, p := range paths {
 		r.path(p)
@@ -68,14 +68,14 @@ func (r *fileReader) path(name string) {
 	default:
 		found := len(r.sources)
 		if r.folder(name, 0); len(r.sources) == found && len(r.errs) == 0 {
-			r.errs = append(r.errs, fmt.Errorf("%s: no manifests there (*.yaml, *.yml, *.json)", name))
+			r.errs = append(r.errs, fmt.Errorf("%s: no manifests found (*.yaml, *.yml, *.json)", name))
 		}
 	}
 }
 
 func (r *fileReader) folder(name string, depth int) {
 	if depth > maxDepth {
-		r.errs = append(r.errs, fmt.Errorf("%s: more than %d folders deep", name, maxDepth))
+		r.errs = append(r.errs, fmt.Errorf("%s: directories are nested more than %d levels deep", name, maxDepth))
 		return
 	}
 	if r.system == nil {
@@ -117,12 +117,12 @@ func isManifest(name string) bool {
 
 func (r *fileReader) file(name string, info fs.FileInfo, inFolder bool) {
 	if !info.Mode().IsRegular() {
-		r.errs = append(r.errs, fmt.Errorf("%s: neither a file nor a folder", name))
+		r.errs = append(r.errs, fmt.Errorf("%s: not a regular file or directory", name))
 		return
 	}
 	data, err := r.readFile(name, maxBytes-r.bytes+1)
 	if r.bytes += int64(len(data)); err == nil && r.bytes > maxBytes {
-		err = fmt.Errorf("%s: the files have more than %d MiB together", name, maxBytes>>20)
+		err = fmt.Errorf("%s: the total size of the files exceeds %d MiB", name, maxBytes>>20)
 	}
 	if err != nil {
 		r.errs = append(r.errs, err)

@@ -47,7 +47,7 @@ func TestWhoIsGuarded(t *testing.T) {
 		{"the only Service", cart, policyfile.Options{}, "/cart /both", ""},
 		{"two Services", cart + reviews, policyfile.Options{}, "", "Options.For"},
 		{"one of two", cart + reviews, policyfile.Options{For: "Service/shop/reviews"}, "/reviews", ""},
-		{"another Service", cart, policyfile.Options{For: "Service/shop/orders"}, "", "none of the 1 policies is for Service/shop/orders"},
+		{"another Service", cart, policyfile.Options{For: "Service/shop/orders"}, "", "none of the 1 policies applies to Service/shop/orders"},
 		{"a whole namespace", everybody, policyfile.Options{}, "/wide /both", ""},
 		{"a Service, and its namespace", cart + everybody, policyfile.Options{}, "/both", ""},
 		{"the whole mesh", everybody + deny, policyfile.Options{}, "/wide /both", ""},

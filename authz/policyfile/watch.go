@@ -89,11 +89,11 @@ func (w *Watcher) take(f files) {
 	}
 	if err != nil {
 		w.problem.Store(&err)
-		w.options.log().Error("policies have changed and are wrong: the last good ones go on holding", slog.Any("error", err))
+		w.options.log().Error("failed to reload policies; the last valid policies stay in effect", slog.Any("error", err))
 	} else {
 		w.holds.Store(&chain)
 		w.problem.Store(nil)
-		w.options.log().Info("policies have changed: the new ones hold")
+		w.options.log().Info("reloaded policies")
 	}
 	if w.options.Changed != nil {
 		w.options.Changed(err)

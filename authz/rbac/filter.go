@@ -133,11 +133,12 @@ func FromNetwork(config *networkv3.RBAC) (*Filter, error) {
 		return nil, err
 	}
 	if config.GetEnforcementType() != networkv3.RBAC_ONE_TIME_ON_FIRST_BYTE {
-		return nil, notSupported("enforcement_type", fmt.Sprintf("%v; a connection is decided once", config.GetEnforcementType()))
+		return nil, notSupported("enforcement_type", fmt.Sprintf("%v; connections are only checked once, on the "+
+			"first byte", config.GetEnforcementType()))
 	}
 	delay := config.GetDelayDeny()
 	if delay != nil && (delay.CheckValid() != nil || delay.AsDuration() < 0) {
-		return nil, at("delay_deny", fmt.Errorf("%v is not a time to wait", delay))
+		return nil, at("delay_deny", fmt.Errorf("invalid duration %v: must not be negative", delay))
 	}
 	f := &Filter{StatPrefix: config.GetStatPrefix(), DelayDeny: delay.AsDuration()}
 	f.setPrefixes("", config.GetShadowRulesStatPrefix())
@@ -192,7 +193,7 @@ func (f *Filter) compile(s sources, l layer) error {
 func (f *Filter) translate(prefix string, rules *rbacv3.RBAC, tree *xdsmatcherv3.Matcher, l layer) (*translation, error) {
 	if tree != nil {
 		if rules != nil {
-			f.Notes = append(f.Notes, prefix+"rules: "+prefix+"matcher takes their place")
+			f.Notes = append(f.Notes, prefix+"rules: ignored because "+prefix+"matcher is set")
 		}
 		t, err := translateTree(tree, l)
 		return t, at(prefix+"matcher", err)
@@ -213,9 +214,9 @@ func (f *Filter) noteAudit(field string, a *Audit) {
 		return
 	}
 	for _, name := range a.Unknown {
-		f.Notes = append(f.Notes, fmt.Sprintf("%s: optional logger %s is not known", field, name))
+		f.Notes = append(f.Notes, fmt.Sprintf("%s: optional audit logger %s is not supported", field, name))
 	}
 	if !a.Stdout || !a.OnDeny && !a.OnAllow {
-		f.Notes = append(f.Notes, field+": has no effect without both a condition and a logger")
+		f.Notes = append(f.Notes, field+": has no effect unless both an audit condition and a logger are set")
 	}
 }

@@ -132,9 +132,9 @@ func TestRefused(t *testing.T) {
 	const anyone = `"principals": [{"any": true}]`
 	const header = `{"policies": {"p": {"permissions": [{"not_rule": {"header": {"name": "a"}}}], ` + anyone + `}}}`
 	for name, err := range map[string]error{
-		`enforcement_type: not supported (CONTINUOUS; a connection is decided once)`:                                 errOf(FromNetwork(parse(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "enforcement_type": "CONTINUOUS"}`))),
-		`rules: policy "p": permissions[0].not_rule.header: not supported (a network filter sees no headers)`:        errOf(FromNetwork(parse(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "rules": `+header+`}`))),
-		`shadow_rules: policy "p": permissions[0].not_rule.header: not supported (a network filter sees no headers)`: errOf(FromNetwork(parse(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "shadow_rules": `+header+`}`))),
+		`enforcement_type: not supported (CONTINUOUS; connections are only checked once, on the first byte)`:                      errOf(FromNetwork(parse(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "enforcement_type": "CONTINUOUS"}`))),
+		`rules: policy "p": permissions[0].not_rule.header: not supported (headers are not available in a network filter)`:        errOf(FromNetwork(parse(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "rules": `+header+`}`))),
+		`shadow_rules: policy "p": permissions[0].not_rule.header: not supported (headers are not available in a network filter)`: errOf(FromNetwork(parse(t, &networkv3.RBAC{}, `{"stat_prefix": "x", "shadow_rules": `+header+`}`))),
 	} {
 		if err == nil || err.Error() != name {
 			t.Errorf("%v, want %s", err, name)
@@ -161,7 +161,7 @@ func TestUnknownFields(t *testing.T) {
 	}
 	match := rules.Policies["p"].Principals[0].GetAndIds().Ids[0].GetFilterState().GetStringMatch()
 	match.ProtoReflect().SetUnknown(protowire.AppendVarint(protowire.AppendTag(nil, 77, protowire.VarintType), 1))
-	want := `policies["p"].principals[0].and_ids.ids[0].filter_state.string_match: field 77 of envoy.type.matcher.v3.StringMatcher is not known to this build`
+	want := `policies["p"].principals[0].and_ids.ids[0].filter_state.string_match: unknown field number 77 in envoy.type.matcher.v3.StringMatcher`
 	if _, err := Compile(rules); err == nil || err.Error() != want {
 		t.Error(err)
 	}
@@ -170,7 +170,7 @@ func TestUnknownFields(t *testing.T) {
 		"@type": "type.googleapis.com/envoy.extensions.path.match.uri_template.v3.UriTemplateMatchConfig", "path_template": "/a"}}}]}}}`)
 	config := rules.Policies["p"].Permissions[0].GetUriTemplate().GetTypedConfig()
 	config.Value = protowire.AppendVarint(protowire.AppendTag(config.Value, 9, protowire.VarintType), 1)
-	if _, err := Compile(rules); err == nil || !strings.Contains(err.Error(), `policy "p": permissions[0].uri_template: field 9 of`) {
+	if _, err := Compile(rules); err == nil || !strings.Contains(err.Error(), `policy "p": permissions[0].uri_template: unknown field number 9 in`) {
 		t.Error(err)
 	}
 }
@@ -235,7 +235,7 @@ func TestNamesOfATree(t *testing.T) {
 func TestRulesThatDoNotCompile(t *testing.T) {
 	nameless := allowIf(`"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput`, `value_match: {exact: a}`)
 	for _, field := range []string{"matcher", "shadow_matcher"} {
-		if err := errOf(compileBlock(t, block{"http filter:\n", field + ": " + nameless})); err == nil || !strings.Contains(err.Error(), `header "": no name`) {
+		if err := errOf(compileBlock(t, block{"http filter:\n", field + ": " + nameless})); err == nil || !strings.Contains(err.Error(), `header "": empty name`) {
 			t.Errorf("%s: %v", field, err)
 		}
 	}

@@ -28,7 +28,8 @@ func stringMatch(m *matcherv3.StringMatcher) (authz.Pattern, error) {
 		pattern = authz.Contains(match.Contains)
 	case *matcherv3.StringMatcher_SafeRegex:
 		if m.GetIgnoreCase() {
-			return pattern, at("ignore_case", errors.New("has no effect on safe_regex; Envoy refuses it too. Write (?i) in the expression"))
+			return pattern, at("ignore_case", errors.New("cannot be used with safe_regex (Envoy rejects it too); use "+
+				"(?i) in the expression instead"))
 		}
 		var err error
 		if pattern, err = regex(match.SafeRegex); err != nil {
@@ -37,7 +38,7 @@ func stringMatch(m *matcherv3.StringMatcher) (authz.Pattern, error) {
 	case *matcherv3.StringMatcher_Custom:
 		return pattern, notSupported("custom", "extension "+match.Custom.GetTypedConfig().GetTypeUrl())
 	default:
-		return pattern, errors.New("match_pattern: not set, or of a kind that this build does not know")
+		return pattern, errors.New("match_pattern: missing or unsupported type")
 	}
 	if m.GetIgnoreCase() {
 		pattern = pattern.IgnoreCase()
@@ -107,7 +108,7 @@ func header(m *routev3.HeaderMatcher) (authz.Clause, error) {
 		}
 		h.Pattern = pattern
 	default:
-		return nil, errors.New("header_match_specifier: of a kind that this build does not know")
+		return nil, errors.New("header_match_specifier: unsupported type")
 	}
 	return h, nil
 }
@@ -132,7 +133,7 @@ func cidr(address string, length *wrapperspb.UInt32Value) (netip.Prefix, error) 
 	bits := min(int(min(length.GetValue(), 128)), addr.BitLen())
 	prefix := netip.PrefixFrom(addr, bits)
 	if addr.Zone() != "" || !prefix.IsValid() {
-		return netip.Prefix{}, fmt.Errorf("address_prefix %q: not an address without zone", address)
+		return netip.Prefix{}, fmt.Errorf("address_prefix %q: must be an IP address without a zone", address)
 	}
 	return prefix.Masked(), nil
 }
@@ -155,7 +156,7 @@ func metadata(m *matcherv3.MetadataMatcher, from authz.MetadataSource) (authz.Cl
 	for i, segment := range m.GetPath() {
 		key, ok := segment.GetSegment().(*matcherv3.MetadataMatcher_PathSegment_Key)
 		if !ok {
-			return nil, at(fmt.Sprintf("path[%d]", i), errors.New("not a key"))
+			return nil, at(fmt.Sprintf("path[%d]", i), errors.New("the path segment must be a key"))
 		}
 		c.Path = append(c.Path, key.Key)
 	}
@@ -182,7 +183,7 @@ func value(m *matcherv3.ValueMatcher) (authz.ValueTest, error) {
 		case *matcherv3.DoubleMatcher_Range:
 			return &authz.ValueNumber{From: number.Range.GetStart(), To: number.Range.GetEnd()}, nil
 		}
-		return nil, at("double_match", errors.New("match_pattern: not set, or of a kind that this build does not know"))
+		return nil, at("double_match", errors.New("match_pattern: missing or unsupported type"))
 	case *matcherv3.ValueMatcher_ListMatch:
 		element, err := value(match.ListMatch.GetOneOf())
 		return &authz.ValueListHas{Element: element}, at("list_match.one_of", err)
@@ -197,5 +198,5 @@ func value(m *matcherv3.ValueMatcher) (authz.ValueTest, error) {
 		}
 		return tests, nil
 	}
-	return nil, errors.New("match_pattern: not set, or of a kind that this build does not know")
+	return nil, errors.New("match_pattern: missing or unsupported type")
 }

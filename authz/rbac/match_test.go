@@ -15,9 +15,10 @@ import (
 // A mistake in a matcher of a header is an error that names the field, and never a matcher that says something else.
 func TestMistakesInHeaderMatchers(t *testing.T) {
 	for matcher, want := range map[string]string{
-		`"safe_regex_match": {"regex": "("}`:                                  "header.safe_regex_match: error parsing regexp",
-		`"string_match": {"safe_regex": {"regex": "("}}`:                      "header.string_match.safe_regex: error parsing regexp",
-		`"string_match": {"safe_regex": {"regex": "a"}, "ignore_case": true}`: "header.string_match.ignore_case: has no effect on safe_regex",
+		`"safe_regex_match": {"regex": "("}`:             "header.safe_regex_match: error parsing regexp",
+		`"string_match": {"safe_regex": {"regex": "("}}`: "header.string_match.safe_regex: error parsing regexp",
+		`"string_match": {"safe_regex": {"regex": "a"}, "ignore_case": true}`: "header.string_match.ignore_case: " +
+			"cannot be used with safe_regex",
 	} {
 		_, err := permission(parse(t, &rbacv3.Permission{}, `{"header": {"name": "x", `+matcher+`}}`), http)
 		if err == nil || !strings.HasPrefix(err.Error(), want) {

@@ -54,7 +54,7 @@ func permission(p *rbacv3.Permission, l layer) (authz.Clause, error) {
 		// There is one such extension, upstream_ip_port, which asks for an endpoint before one is chosen.
 		return nil, notSupported("matcher", "extension "+rule.Matcher.GetTypedConfig().GetTypeUrl())
 	}
-	return nil, errors.New("rule: not set, or of a kind that this build does not know")
+	return nil, errors.New("rule: missing or unsupported type")
 }
 
 func always(set bool) (authz.Clause, error) {
@@ -67,7 +67,7 @@ func always(set bool) (authz.Clause, error) {
 // in compiles a rule about HTTP headers, which a network filter must not have: Envoy refuses it too.
 func in[M any](field string, l layer, m M, compile func(M) (authz.Clause, error)) (authz.Clause, error) {
 	if l == network {
-		return nil, notSupported(field, "a network filter sees no headers")
+		return nil, notSupported(field, "headers are not available in a network filter")
 	}
 	c, err := compile(m)
 	return c, at(field, err)
@@ -77,7 +77,7 @@ func in[M any](field string, l layer, m M, compile func(M) (authz.Clause, error)
 func portRange(r *typev3.Int32Range) (authz.Clause, error) {
 	from, to := r.GetStart(), r.GetEnd()
 	if from < 0 || to > 65536 || from >= to {
-		return nil, fmt.Errorf("[%d, %d) is not a range of ports", from, to)
+		return nil, fmt.Errorf("invalid port range [%d, %d)", from, to)
 	}
 	return &authz.DestinationPort{From: uint32(from), To: uint32(to)}, nil
 }

@@ -55,7 +55,7 @@ func principal(p *rbacv3.Principal, l layer) (authz.Clause, error) {
 		c, err := custom(id.Custom.GetTypedConfig())
 		return c, at("custom", err)
 	}
-	return nil, errors.New("identifier: not set, or of a kind that this build does not know")
+	return nil, errors.New("identifier: missing or unsupported type")
 }
 
 func authenticated(a *rbacv3.Principal_Authenticated) (authz.Clause, error) {
@@ -85,7 +85,7 @@ func filterState(m *matcherv3.FilterStateMatcher) (authz.Clause, error) {
 		}
 		return c, nil
 	}
-	return nil, errors.New("matcher: not set, or of a kind that this build does not know")
+	return nil, errors.New("matcher: missing or unsupported type")
 }
 
 // directRemoteIP is a test of the tunnel's client, as a test of the address itself: so it has an index, and reasons name it. Both

@@ -44,7 +44,7 @@ func translateTree(m *matcherv3.Matcher, l layer) (*translation, error) {
 // matcher appends the rules of a matcher. path is what holds when the search comes to it.
 func (t *tree) matcher(m *matcherv3.Matcher, path []authz.Clause, depth int) error {
 	if depth > maxDepth {
-		return fmt.Errorf("matchers are nested more than %d deep", maxDepth)
+		return fmt.Errorf("matchers are nested more than %d levels deep", maxDepth)
 	}
 	switch kind := m.GetMatcherType().(type) {
 	case nil: // on_no_match always
@@ -57,7 +57,7 @@ func (t *tree) matcher(m *matcherv3.Matcher, path []authz.Clause, depth int) err
 			return at("matcher_tree", err)
 		}
 	default:
-		return errors.New("matcher_type: of a kind that this build does not know")
+		return errors.New("matcher_type: unsupported type")
 	}
 	if m.GetOnNoMatch() == nil {
 		return nil
@@ -87,7 +87,7 @@ func (t *tree) lookup(m *matcherv3.Matcher_MatcherTree, path []authz.Clause, dep
 		return at("input", err)
 	}
 	if in.text == nil { // Envoy takes it, and then finds nothing in the map, ever
-		return at("input", fmt.Errorf("%w in a map (it is not text)", errNotSupported))
+		return at("input", fmt.Errorf("%w in a match map (the input is not a string)", errNotSupported))
 	}
 	t.giveUp(path, in.unknown)
 	switch kind := m.GetTreeType().(type) {
@@ -111,13 +111,13 @@ func (t *tree) lookup(m *matcherv3.Matcher_MatcherTree, path []authz.Clause, dep
 	case *matcherv3.Matcher_MatcherTree_CustomMatch:
 		return at("custom_match", t.custom(kind.CustomMatch.GetTypedConfig(), in, path, depth))
 	}
-	return errors.New("tree_type: not set, or of a kind that this build does not know")
+	return errors.New("tree_type: missing or unsupported type")
 }
 
 // onMatch appends the rules of a branch.
 func (t *tree) onMatch(m *matcherv3.Matcher_OnMatch, path []authz.Clause, depth int) error {
 	if m.GetKeepMatching() {
-		return notSupported("keep_matching", "in RBAC, by Envoy neither")
+		return notSupported("keep_matching", "Envoy's RBAC filter does not support it either")
 	}
 	switch on := m.GetOnMatch().(type) {
 	case *matcherv3.Matcher_OnMatch_Matcher:
@@ -125,7 +125,7 @@ func (t *tree) onMatch(m *matcherv3.Matcher_OnMatch, path []authz.Clause, depth 
 	case *matcherv3.Matcher_OnMatch_Action:
 		return at("action", t.action(on.Action, path))
 	}
-	return errors.New("on_match: not set, or of a kind that this build does not know")
+	return errors.New("on_match: missing or unsupported type")
 }
 
 // action appends the rule of an action.

@@ -88,7 +88,7 @@ func (t *tree) domains(m *matcherv3.ServerNameMatcher, in *input, path []authz.C
 				return at(fmt.Sprintf("domain_matchers[%d].domains", i), err)
 			}
 			if _, ok := branch[domain]; ok {
-				return at(fmt.Sprintf("domain_matchers[%d].domains", i), fmt.Errorf("%q is there twice", domain))
+				return at(fmt.Sprintf("domain_matchers[%d].domains", i), fmt.Errorf("duplicate domain %q", domain))
 			}
 			branch[domain] = i
 			names = append(names, domain)
@@ -122,9 +122,9 @@ func domainForm(domain string) error {
 	name, _ := strings.CutPrefix(domain, "*.")
 	switch {
 	case domain == "":
-		return errors.New("an empty domain")
+		return errors.New("domain must not be empty")
 	case domain != "*" && (name == "" || strings.Contains(name, "*")):
-		return fmt.Errorf("%q: a wildcard is * or *.domain", domain)
+		return fmt.Errorf("invalid domain %q: a wildcard must be * or *.DOMAIN", domain)
 	}
 	return nil
 }

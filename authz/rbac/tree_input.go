@@ -41,7 +41,7 @@ func (t *tree) input(ext *corev3.TypedExtensionConfig) (*input, error) {
 	switch {
 	case is(&header):
 		if t.layer == network {
-			return nil, fmt.Errorf("%w (a network filter sees no headers)", errNotSupported)
+			return nil, fmt.Errorf("%w (headers are not available in a network filter)", errNotSupported)
 		}
 		if err := unpack(config, &header); err != nil {
 			return nil, err
@@ -51,7 +51,7 @@ func (t *tree) input(ext *corev3.TypedExtensionConfig) (*input, error) {
 		}), nil
 	case is(&metadata):
 		if t.layer == network {
-			return nil, fmt.Errorf("%w (Envoy takes no metadata in a network filter's tree either)", errNotSupported)
+			return nil, fmt.Errorf("%w (Envoy does not support metadata in a network filter's matcher either)", errNotSupported)
 		}
 		return dynamicMetadata(&metadata, unpack(config, &metadata))
 	case is(&key):
@@ -59,7 +59,7 @@ func (t *tree) input(ext *corev3.TypedExtensionConfig) (*input, error) {
 			return nil, err
 		}
 		if key.GetField() != "" {
-			return nil, notSupported("field", "objects in filter state are strings")
+			return nil, notSupported("field", "filter state values are plain strings")
 		}
 		return ofText(func(p authz.Pattern) authz.Clause { return &authz.FilterStateIs{Key: key.GetKey(), Pattern: p} }), nil
 	case is(&networkv3.DestinationIPInput{}):
@@ -157,7 +157,7 @@ func dynamicMetadata(m *networkv3.DynamicMetadataInput, err error) (*input, erro
 	for i, segment := range m.GetPath() {
 		key, ok := segment.GetSegment().(*networkv3.DynamicMetadataInput_PathSegment_Key)
 		if !ok {
-			return nil, at(fmt.Sprintf("path[%d]", i), errors.New("not a key"))
+			return nil, at(fmt.Sprintf("path[%d]", i), errors.New("the path segment must be a key"))
 		}
 		path = append(path, key.Key)
 	}

@@ -38,7 +38,7 @@ func (t *tree) predicate(m *matcherv3.Matcher_MatcherList_Predicate) (predicate,
 		p, err := t.predicate(kind.NotMatcher)
 		return not(p), at("not_matcher", err)
 	}
-	return predicate{}, errors.New("match_type: not set, or of a kind that this build does not know")
+	return predicate{}, errors.New("match_type: missing or unsupported type")
 }
 
 func (t *tree) predicates(m *matcherv3.Matcher_MatcherList_Predicate_PredicateList) ([]predicate, error) {
@@ -104,7 +104,7 @@ func (t *tree) single(m *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate
 	switch test := m.GetMatcher().(type) {
 	case *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate_ValueMatch:
 		if in.text == nil { // Envoy takes it, and then it never matches
-			return predicate{}, at("value_match", fmt.Errorf("%w on an input that is not text; use custom_match", errNotSupported))
+			return predicate{}, at("value_match", fmt.Errorf("%w for an input that is not a string; use custom_match", errNotSupported))
 		}
 		if exact, ok := test.ValueMatch.GetMatchPattern().(*matcherv3.StringMatcher_Exact); ok && !test.ValueMatch.GetIgnoreCase() {
 			p.holds = in.is(exact.Exact)
@@ -120,7 +120,7 @@ func (t *tree) single(m *matcherv3.Matcher_MatcherList_Predicate_SinglePredicate
 		p.holds, err = inputMatcher(test.CustomMatch.GetTypedConfig(), in)
 		return p, at("custom_match", err)
 	}
-	return predicate{}, errors.New("matcher: not set, or of a kind that this build does not know")
+	return predicate{}, errors.New("matcher: missing or unsupported type")
 }
 
 // inputMatcher translates the input matchers of Envoy that always say the same of the same request.

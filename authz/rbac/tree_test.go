@@ -48,7 +48,8 @@ func TestDepthOfATree(t *testing.T) {
 	if f, err := treeFilter(t, nested(100)); err != nil || !f.Enforced.Decide(&authz.Request{}).Allowed {
 		t.Errorf("100 deep: %v", err)
 	}
-	if _, err := treeFilter(t, nested(101)); err == nil || !strings.HasSuffix(err.Error(), ": matchers are nested more than 100 deep") {
+	if _, err := treeFilter(t, nested(101)); err == nil || !strings.HasSuffix(err.Error(), ": matchers are nested more "+
+		"than 100 levels deep") {
 		t.Errorf("101 deep: %v", err)
 	}
 }

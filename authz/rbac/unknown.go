@@ -21,7 +21,7 @@ func unknownFields(m protoreflect.Message) error {
 	}
 	if unknown := m.GetUnknown(); len(unknown) > 0 {
 		number, _, _ := protowire.ConsumeTag(unknown)
-		return fmt.Errorf("field %d of %s is not known to this build", number, m.Descriptor().FullName())
+		return fmt.Errorf("unknown field number %d in %s", number, m.Descriptor().FullName())
 	}
 	var err error
 	m.Range(func(field protoreflect.FieldDescriptor, v protoreflect.Value) bool {

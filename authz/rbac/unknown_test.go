@@ -16,7 +16,7 @@ import (
 var newField = protowire.AppendVarint(protowire.AppendTag(nil, 77, protowire.VarintType), 1)
 
 func isAboutNewField(err error) bool {
-	return err != nil && strings.Contains(err.Error(), "field 77 of ")
+	return err != nil && strings.Contains(err.Error(), "unknown field number 77 in ")
 }
 
 // A field that is not known is refused in every message, also of the kinds that istiod does not write, and inside every extension. So is an

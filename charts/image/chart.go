@@ -66,7 +66,7 @@ func buildChart(tag string, created time.Time) (packed, artifact []byte, err err
 	}
 	config, err := yaml.YAMLToJSON(metadata)
 	if err != nil {
-		return nil, nil, fmt.Errorf("the chart's Chart.yaml: %w", err)
+		return nil, nil, fmt.Errorf("invalid Chart.yaml: %w", err)
 	}
 	blobs := blobs{}
 	top, err := blobs.addJSON(manifestType, manifest{

@@ -105,7 +105,7 @@ func build(o options) ([]byte, error) {
 			return nil, err
 		}
 		if slices.ContainsFunc(images, func(d descriptor) bool { return d.Platform.Architecture == arch }) {
-			return nil, fmt.Errorf("-binary: two are for linux/%s", arch)
+			return nil, fmt.Errorf("-binary: more than one binary is for linux/%s", arch)
 		}
 		image, archive, err := blobs.addImage(binary, arch, version, o)
 		if err != nil {
@@ -219,11 +219,13 @@ var reference = regexp.MustCompile(`^([a-zA-Z0-9.-]+(?::[0-9]+)?/)?[a-z0-9]+(?:[
 // sidecar.istio.io/proxyImage only if it has one, and would run Envoy without a word.
 func splitTag(tag string) (repository, version string, err error) {
 	if !reference.MatchString(tag) {
-		return "", "", fmt.Errorf("-tag %q: want repository:tag, e.g. registry.example/gowaypoint/waypoint:0.1.0", tag)
+		return "", "", fmt.Errorf("invalid -tag %q: expected repository:tag, such as "+
+			"registry.example/gowaypoint/waypoint:0.1.0", tag)
 	}
 	i := strings.LastIndex(tag, ":")
 	if !strings.Contains(tag[:i], "/") {
-		return "", "", fmt.Errorf("-tag %q has no slash: istiod would ignore such a name in sidecar.istio.io/proxyImage; put a registry or an organisation before it", tag)
+		return "", "", fmt.Errorf("-tag %q must contain a slash, or istiod ignores it in "+
+			"sidecar.istio.io/proxyImage; add a registry or organization", tag)
 	}
 	return tag[:i], tag[i+1:], nil
 }
@@ -248,14 +250,15 @@ func checkBinary(binary []byte, platform string) (string, error) {
 	}
 	is, ok := machines[f.Machine]
 	if !ok {
-		return "", fmt.Errorf("-binary is for %s: want linux/amd64 or linux/arm64", f.Machine)
+		return "", fmt.Errorf("-binary is built for %s: must be linux/amd64 or linux/arm64", f.Machine)
 	}
 	if platform != "" && platform != is {
-		return "", fmt.Errorf("-binary is for %s, -platform is %s: build it with GOOS and GOARCH set", is, platform)
+		return "", fmt.Errorf("-binary is built for %s, but -platform is %s: rebuild it with the matching GOOS and GOARCH", is, platform)
 	}
 	for _, p := range f.Progs {
 		if p.Type == elf.PT_INTERP {
-			return "", errors.New("-binary is linked dynamically and would not start in the image: build it with CGO_ENABLED=0")
+			return "", errors.New("-binary is dynamically linked and would not start in the image: rebuild it with " +
+				"CGO_ENABLED=0")
 		}
 	}
 	return strings.TrimPrefix(is, "linux/"), nil

@@ -253,16 +253,16 @@ func TestRefused(t *testing.T) {
 	for name, tc := range map[string]struct {
 		flag, value, want string
 	}{
-		"no binary":            {"-binary", "", "-binary is needed"},
+		"no binary":            {"-binary", "", "-binary is required"},
 		"missing binary":       {"-binary", filepath.Join(dir, "none"), "no such file"},
 		"a script":             {"-binary", script, "not a Linux binary"},
 		"for Windows":          {"-binary", windows, "not a Linux binary"},
-		"other architecture":   {"-platform", "linux/arm64", "-binary is for linux/amd64"},
+		"other architecture":   {"-platform", "linux/arm64", "-binary is built for linux/amd64"},
 		"unknown architecture": {"-platform", "linux/s390x", "-platform is linux/s390x"},
-		"no tag":               {"-tag", "a/b", "want repository:tag"},
-		"tag of a port":        {"-tag", "registry.example:5000/b", "want repository:tag"},
-		"no slash":             {"-tag", "waypoint:1", "has no slash"},
-		"upper case":           {"-tag", "registry.example/A/b:1", "want repository:tag"},
+		"no tag":               {"-tag", "a/b", "expected repository:tag"},
+		"tag of a port":        {"-tag", "registry.example:5000/b", "expected repository:tag"},
+		"no slash":             {"-tag", "waypoint:1", "must contain a slash"},
+		"upper case":           {"-tag", "registry.example/A/b:1", "expected repository:tag"},
 		"missing CA bundle":    {"-ca", filepath.Join(dir, "none"), "no such file"},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -73,7 +73,7 @@ func writeTar(w io.Writer, files []entry, modified time.Time) error {
 	all := map[string]entry{}
 	for _, f := range files {
 		if _, ok := all[f.path]; ok {
-			return fmt.Errorf("%s is there twice", f.path)
+			return fmt.Errorf("duplicate file %s", f.path)
 		}
 		all[f.path] = f
 	}
@@ -98,7 +98,7 @@ func writeTar(w io.Writer, files []entry, modified time.Time) error {
 			h.Typeflag = tar.TypeDir
 		case f.link != "":
 			if f.link >= f.path {
-				return fmt.Errorf("link %s comes before its target %s", f.path, f.link)
+				return fmt.Errorf("link %s must sort after its target %s", f.path, f.link)
 			}
 			h.Typeflag, h.Linkname = tar.TypeLink, f.link
 		}

@@ -27,17 +27,20 @@ func main() {
 func run(args []string, epoch string) error {
 	flags := flag.NewFlagSet("image", flag.ContinueOnError)
 	var binaries []string
-	const usage = "static Linux binary that becomes /usr/local/bin/pilot-agent and /usr/local/bin/waypoint; several, each for another architecture, make an index"
+	const usage = "static Linux binary to install as /usr/local/bin/pilot-agent and /usr/local/bin/waypoint; repeat " +
+		"for a multi-architecture image"
 	flags.Func("binary", usage, func(name string) error {
 		if name != "" {
 			binaries = append(binaries, name)
 		}
 		return nil
 	})
-	chart := flags.String("chart", "", "write no image but the Helm chart: packed to this file, and to -out as the artifact that registries keep")
-	tag := flags.String("tag", "", "name of the image with its tag, e.g. registry.example/gowaypoint/waypoint:0.1.0")
+	chart := flags.String("chart", "", "package the Helm chart to this file instead of building an image, and write "+
+		"it to -out as an OCI artifact")
+	tag := flags.String("tag", "", "image name and tag, such as registry.example/gowaypoint/waypoint:0.1.0")
 	out := flags.String("out", "", "tarball to write")
-	platform := flags.String("platform", "", "linux/amd64 or linux/arm64, to be sure that the binary is for it; empty takes what the binary is for")
+	platform := flags.String("platform", "", "expected platform of the binary: linux/amd64 or linux/arm64 (default: "+
+		"detected from the binary)")
 	ca := flags.String("ca", defaultCA(), "CA bundle for servers outside the mesh; empty for none")
 	if err := flags.Parse(args); err != nil {
 		return err
@@ -47,17 +50,17 @@ func run(args []string, epoch string) error {
 	}
 	for name, missing := range map[string]bool{"binary": len(binaries) == 0 && *chart == "", "tag": *tag == "", "out": *out == ""} {
 		if missing {
-			return fmt.Errorf("-%s is needed; see -help", name)
+			return fmt.Errorf("-%s is required; see -help", name)
 		}
 	}
 	if len(binaries) > 0 && *chart != "" {
-		return errors.New("-binary makes an image, -chart a chart: give one of them")
+		return errors.New("-binary and -chart cannot be used together")
 	}
 	o := options{tag: *tag, platform: *platform}
 	if epoch != "" {
 		seconds, err := strconv.ParseInt(epoch, 10, 64)
 		if err != nil || seconds < 0 {
-			return fmt.Errorf("SOURCE_DATE_EPOCH is %q: want seconds since 1970", epoch)
+			return fmt.Errorf("invalid SOURCE_DATE_EPOCH %q: expected seconds since 1970", epoch)
 		}
 		o.created = time.Unix(seconds, 0)
 	} else {
@@ -82,13 +85,15 @@ func run(args []string, epoch string) error {
 		o.ca, err = os.ReadFile(*ca)
 		switch {
 		case errors.Is(err, fs.ErrNotExist) && *ca == systemCA:
-			fmt.Fprintf(os.Stderr, "image: there is no %s here: the image has no CA bundle, and XDS_ROOT_CA=SYSTEM will trust nobody\n", systemCA)
+			fmt.Fprintf(os.Stderr, "image: %s not found, so the image has no CA bundle and XDS_ROOT_CA=SYSTEM will "+
+				"not trust any server\n", systemCA)
 		case err != nil:
 			return err
 		}
 		var left []string
 		if o.ca, left = withoutCompromised(o.ca); len(left) > 0 {
-			fmt.Fprintf(os.Stderr, "image: left out of the CA bundle, since keys below them are in wrong hands: %s\n", strings.Join(left, ", "))
+			fmt.Fprintf(os.Stderr, "image: removed these roots from the CA bundle because their intermediate keys "+
+				"are compromised: %s\n", strings.Join(left, ", "))
 		}
 	}
 	tarball, err := build(o)

@@ -47,7 +47,7 @@ func startDemo(t *testing.T, flags ...string) demo {
 	var d demo
 	for lines.Scan() {
 		switch line := lines.Text(); {
-		case strings.Contains(line, "way in "):
+		case strings.Contains(line, "  listen   "):
 			d.in = address.FindString(line)
 		case strings.Contains(line, "admin "):
 			d.admin = address.FindString(line)
@@ -151,7 +151,7 @@ func TestPage(t *testing.T) {
 	shows(ctx, t, "#tap", "Waiting")
 	send(t, http.MethodPost, d.in+"/hello", nil)
 	shows(ctx, t, "#requests", "403")
-	shows(ctx, t, "#requests", `of default/allow-get rules[0] method is "POST", wanted "GET"`)
+	shows(ctx, t, "#requests", `closest rule is default/allow-get rules[0]: method is "POST", expected "GET"`)
 
 	do(ctx, t, chromedp.SetValue(chromedp.CSS("input[name=client]"), "sa/admin"), chromedp.Click(chromedp.CSS("#filter button[type=submit]")))
 	shows(ctx, t, "#tap", "Waiting")

@@ -59,7 +59,7 @@ func TestProgram(t *testing.T) {
 	}()
 	var entry string
 	for lines := bufio.NewScanner(out); entry == "" && lines.Scan(); {
-		if _, at, ok := strings.Cut(lines.Text(), "way in   "); ok {
+		if _, at, ok := strings.Cut(lines.Text(), "  listen   "); ok {
 			entry = strings.TrimSpace(at)
 		}
 	}

@@ -234,11 +234,11 @@ func (s *scenario) conforms(ctx context.Context, t *testing.T) {
 	s.applyForNow(ctx, t, getOnly)
 	s.waitStatus(t, s.tunnels.HTTP(s.vip, true), http.MethodPost, http.StatusForbidden)
 	out, err := s.Shell(ctx, "waypoint conformance -n "+namespace)
-	if err == nil || !strings.Contains(out, "an application could act on them") {
+	if err == nil || !strings.Contains(out, "they could have side effects in an application") {
 		t.Errorf("without leave it has to say what it does not send: %v\n%s", err, out)
 	}
 	out, err = s.Shell(ctx, "waypoint conformance -n "+namespace+" --send-all --istiod 10.244.0.1:15012") // istiod is no pod here
-	if err != nil || !strings.Contains(out, "and 0 otherwise; 0 failed") {
+	if err != nil || !strings.Contains(out, "0 decided differently, 0 failed") {
 		t.Errorf("%v\n%s", err, out)
 	}
 	t.Log(out)
@@ -291,7 +291,7 @@ func (s *scenario) givesAnAccountItsOwn(ctx context.Context, t *testing.T) {
 		return out
 	}
 	printed := run("apply --service-account helloworld-v1 --image " + WaypointImage)
-	if !strings.Contains(printed, "kubectl") || !strings.Contains(printed, "Nothing has been changed") {
+	if !strings.Contains(printed, "kubectl") || !strings.Contains(printed, "Nothing was changed") {
 		t.Errorf("without --yes it has to print:\n%s", printed)
 	}
 	run("apply --service-account helloworld-v1 --canary 10% --yes --image " + WaypointImage)
@@ -307,7 +307,10 @@ func (s *scenario) givesAnAccountItsOwn(ctx context.Context, t *testing.T) {
 	s.waitStatus(t, own.HTTP(s.vip, true), http.MethodGet, http.StatusOK)
 	s.waitStatus(t, own.HTTP(s.vip, true), http.MethodDelete, http.StatusForbidden)
 	out := run("status helloworld-v1-waypoint")
-	for _, want := range []string{"policy no-delete holds for gateway helloworld-v1-waypoint", "istiod has made it", "pods that are ready: 1", "Service helloworld goes through it", "requests seen by one of its pods"} {
+	for _, want := range []string{
+		"policy no-delete applies to gateway helloworld-v1-waypoint", "the Gateway is programmed by istiod", "ready pods: 1",
+		"Service helloworld uses the waypoint", "requests handled by one waypoint pod",
+	} {
 		if !strings.Contains(out, want) {
 			t.Errorf("it does not say %q:\n%s", want, out)
 		}

@@ -36,7 +36,7 @@ func hostPort(text string, standard uint16) (string, error) {
 	number, err := strconv.ParseUint(port, 10, 16)
 	_, ipErr := netip.ParseAddr(host)
 	if rest == "" || err != nil || ipErr != nil && strings.ContainsAny(host, ":/?#@ ") {
-		return "", fmt.Errorf("%q is no address; want host:port, such as 127.0.0.1:%d", text, max(standard, 1))
+		return "", fmt.Errorf("invalid address %q: expected host:port, such as 127.0.0.1:%d", text, max(standard, 1))
 	}
 	return net.JoinHostPort(host, strconv.FormatUint(number, 10)), nil
 }

@@ -43,7 +43,7 @@ func TestRequest(t *testing.T) {
 	}
 	cmd := command()
 	cmd.SetArgs([]string{"request", "GET", "/", "--debug-port", "22"})
-	if err := cmd.Execute(); err == nil || !strings.Contains(err.Error(), "not allowed") {
+	if err := cmd.Execute(); err == nil || !strings.Contains(err.Error(), "invalid --debug-port 22") {
 		t.Errorf("port 22: %v", err)
 	}
 }
@@ -78,7 +78,7 @@ func TestWait(t *testing.T) {
 }
 
 func TestVersion(t *testing.T) {
-	for args, want := range map[string]string{"version": "speaks Istio ", "version -s": version, "version -o json": `"version":"` + version} {
+	for args, want := range map[string]string{"version": "compatible with Istio ", "version -s": version, "version -o json": `"version":"` + version} {
 		var out bytes.Buffer
 		cmd := command()
 		cmd.SetOut(&out)

@@ -12,15 +12,16 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/extend/program/internal/complete"
 	"github.com/gowaypoint/gowaypoint/extend/program/internal/conformance"
-	"github.com/gowaypoint/gowaypoint/extend/program/internal/kubectl"
 )
 
 // conformanceFlags are where the configuration, the waypoint and its clients' identities come from.
 type conformanceFlags struct {
 	conformance.Options
 	namespace, output         string
-	files, kubectl            []string
+	files                     []string
+	cluster                   clusterFlags
 	waypoint, from            string
 	caCert, caKey             string
 	istioNamespace, trustName string
@@ -33,21 +34,29 @@ func conformanceCommand() *cobra.Command {
 	f := &conformanceFlags{}
 	c := &cobra.Command{
 		Use:   "conformance [GATEWAY]",
-		Short: "Ask a live waypoint whether it enforces the policies that are configured",
-		Long: `Reads the AuthorizationPolicies of a waypoint, makes requests on both sides of every boundary that they draw, sends them through the waypoint as the clients that
-they speak of, and compares its verdicts with what the policies say. It works on any waypoint that istiod configures, Envoy's too.
+		Short: "Verify that a live waypoint enforces its policies",
+		Long: `Generate test requests from a waypoint's AuthorizationPolicies, send them through
+the waypoint with the matching client identities, and compare its decisions with
+the policies. This works with any waypoint that istiod configures, including
+Envoy. GATEWAY defaults to "waypoint".
 
-Nothing is sent that an application could act on, unless you allow it: --path names paths that may be asked for, --probe Services that may be sent anything, and
---send-all allows every request. Each request carries the header ` + conformance.Marker + `. To a port without HTTP a connection is opened, which carries an empty line.
+By default, the command sends no request that could reach an application. Use
+--path to permit specific paths, --probe to permit any request to specific
+Services, or --send-all to permit everything. On a non-HTTP port, the test opens
+a connection and sends an empty line. Every HTTP request has the header
+` + conformance.Marker + `.
 
-The configuration, the way to the waypoint and the clients' certificates come from the cluster, by kubectl. For a client you need the right to make a token of its
-service account (kubectl create token). With --files, --waypoint, --ca-cert and --ca-key no cluster is asked.
+The command uses kubectl to read the configuration, connect to the waypoint and
+obtain client certificates. You need permission to create tokens for the clients'
+service accounts (kubectl create token). With --filename, --waypoint, --ca-cert
+and --ca-key, no cluster access is needed.
 
-Exit code: 0 if the waypoint decides as configured, 1 if not, 2 if it could not be asked.`,
-		Example: `  waypoint conformance matrix -n shop | kubectl apply -f -      # policies of every kind, on Services without pods
+Exit codes: 0 if all decisions match the policies, 1 if any differs, 2 if the
+test could not be completed.`,
+		Example: `  waypoint conformance matrix -n shop | kubectl apply -f -   # create test policies and Services
   waypoint conformance -n shop --probe 'Service/shop/conformance-*'
-  waypoint conformance -n shop                       # what would be sent, and what may not be
-  waypoint conformance -n shop --path '/healthz'     # send what asks for that path
+  waypoint conformance -n shop --dry-run                     # list the requests without sending them
+  waypoint conformance -n shop --path '/healthz'             # permit requests for this path
   waypoint conformance -n shop --probe Service/shop/echo -o junit > report.xml`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -56,36 +65,44 @@ Exit code: 0 if the waypoint decides as configured, 1 if not, 2 if it could not 
 		},
 	}
 	p := c.Flags()
-	p.StringVarP(&f.namespace, "namespace", "n", "default", "of the Gateway")
-	p.StringSliceVar(&f.Services, "for", nil, "Services to ask for, as Service/<namespace>/<name>; default all that the waypoint serves")
-	p.StringArrayVar(&f.Paths, "path", nil, "a path that applications may be asked for; with * at the end all that begin so")
-	p.StringSliceVar(&f.Probes, "probe", nil, "Services that may be sent anything, as Service/<namespace>/<name>")
-	p.BoolVar(&f.Everything, "send-all", false, "applications may be sent anything: requests that policies allow will reach them")
-	p.BoolVar(&f.dryRun, "dry-run", false, "show the requests and send none")
-	p.IntVar(&f.Limit, "limit", conformance.DefaultLimit, "most requests for a Service")
-	p.Float64Var(&f.perSecond, "rate", conformance.DefaultPerSecond, "requests in a second")
-	p.StringVar(&f.Only, "only", "", "ask only the request with this ID")
-	p.StringVarP(&f.output, "output", "o", "text", "text, json or junit")
-	p.StringArrayVarP(&f.files, "files", "f", nil, "files or folders with the configuration, in place of the cluster's")
-	p.StringVar(&f.waypoint, "waypoint", "", "host:port of the waypoint's HBONE port; default: by kubectl port-forward")
-	p.StringVar(&f.admin, "admin", "", "host:port of the waypoint's admin port, which tells the policy that decided; default: by kubectl port-forward")
-	p.StringVar(&f.from, "from", "127.0.0.1", "the address that the waypoint sees us at, for policies that ask for it")
-	p.StringVar(&f.caCert, "ca-cert", "", "the mesh's CA, in PEM, to make clients' certificates with")
-	p.StringVar(&f.caKey, "ca-key", "", "its key")
-	p.StringSliceVar(&f.kubectl, "kubectl", kubectl.Default, "the command and its flags, such as kubectl,--context,lab")
-	p.StringVar(&f.istiod, "istiod", "", "host:port of istiod's port 15012, which signs certificates; default: by kubectl port-forward")
-	p.StringVar(&f.istioNamespace, "istio-namespace", "istio-system", "of istiod")
+	p.StringVarP(&f.namespace, "namespace", "n", "default", "namespace of the Gateway")
+	p.StringSliceVar(&f.Services, "for", nil, "Services to test, as Service/NAMESPACE/NAME (default: all that use "+
+		"the waypoint)")
+	p.StringArrayVar(&f.Paths, "path", nil, "path that may be sent to applications; a trailing * matches a prefix "+
+		"(repeatable)")
+	p.StringSliceVar(&f.Probes, "probe", nil, "Services that may receive any request, as Service/NAMESPACE/NAME")
+	p.BoolVar(&f.Everything, "send-all", false, "permit any request; those that the policies allow will reach your "+
+		"applications")
+	p.BoolVar(&f.dryRun, "dry-run", false, "list the requests without sending them")
+	p.IntVar(&f.Limit, "limit", conformance.DefaultLimit, "maximum number of requests per Service")
+	p.Float64Var(&f.perSecond, "rate", conformance.DefaultPerSecond, "requests per second")
+	p.StringVar(&f.Only, "only", "", "send only the request with this ID")
+	p.StringVarP(&f.output, "output", "o", "text", "output format: text, json or junit")
+	p.StringArrayVarP(&f.files, "filename", "f", nil, "manifest file or directory to read instead of the cluster's "+
+		"configuration (repeatable)")
+	p.StringVar(&f.waypoint, "waypoint", "", "host:port of the waypoint's HBONE port (default: use kubectl port-forward)")
+	p.StringVar(&f.admin, "admin", "", "host:port of the waypoint's admin port, used to check which policy decided "+
+		"(default: use kubectl port-forward)")
+	p.StringVar(&f.from, "from", "127.0.0.1", "source IP that the waypoint sees for the test requests")
+	p.StringVar(&f.caCert, "ca-cert", "", "PEM file with the mesh's CA certificate, used to sign client certificates")
+	p.StringVar(&f.caKey, "ca-key", "", "PEM file with the private key for --ca-cert")
+	f.cluster.register(c)
+	complete.Values(c, "output", "text", "json", "junit")
+	p.StringVar(&f.istiod, "istiod", "", "host:port of istiod's certificate service, usually port 15012 (default: "+
+		"use kubectl port-forward)")
+	p.StringVar(&f.istioNamespace, "istio-namespace", "istio-system", "namespace of istiod")
 	c.AddCommand(matrixCommand())
-	p.StringVar(&f.trustName, "waypoint-identity", "", "SPIFFE identity that the waypoint has to prove; default: that of the Gateway's pods, and with --waypoint any of the mesh")
+	p.StringVar(&f.trustName, "waypoint-identity", "", "SPIFFE identity to expect from the waypoint (default: that "+
+		"of the Gateway's pods; with --waypoint, any mesh identity)")
 	return c
 }
 
 func (f *conformanceFlags) run(cmd *cobra.Command) error {
 	if f.output != "text" && f.output != "json" && f.output != "junit" {
-		return usageError{fmt.Errorf("output %q is not known; use text, json or junit", f.output)}
+		return usageError{fmt.Errorf("invalid --output %q: must be text, json or junit", f.output)}
 	}
 	if (f.caCert == "") != (f.caKey == "") {
-		return usageError{errors.New("--ca-cert and --ca-key belong together")}
+		return usageError{errors.New("--ca-cert and --ca-key must be used together")}
 	}
 	for _, a := range []struct {
 		flag     string
@@ -102,7 +119,7 @@ func (f *conformanceFlags) run(cmd *cobra.Command) error {
 	}
 	ctx, cancel := context.WithCancel(cmd.Context())
 	defer cancel() // ends kubectl port-forward, too
-	cluster := &conformance.Cluster{Kubectl: f.kubectl, IstioNamespace: f.istioNamespace}
+	cluster := &conformance.Cluster{Kubectl: f.cluster.command(), IstioNamespace: f.istioNamespace}
 	plan, err := f.plan(ctx, cmd, cluster)
 	if err != nil {
 		return usageError{err}
@@ -115,7 +132,7 @@ func (f *conformanceFlags) run(cmd *cobra.Command) error {
 			err = plan.Show(out)
 		}
 		if err == nil && !f.dryRun {
-			return usageError{errors.New("there is nothing that may be sent: allow it by --path, --probe or --send-all")}
+			return usageError{errors.New("no requests are permitted: use --path, --probe or --send-all to permit some")}
 		}
 		return err
 	}
@@ -235,9 +252,11 @@ func matrixCommand() *cobra.Command {
 	var namespace string
 	c := &cobra.Command{
 		Use:   "matrix [GATEWAY]",
-		Short: "Write policies of every kind, for waypoint conformance to ask about",
-		Long: `Writes Services without pods and an AuthorizationPolicy for each: every field, with every kind of value, for ALLOW and for DENY, and one that is attached to the
-Gateway. Names begin with ` + conformance.MatrixPrefix + `. No application is concerned.`,
+		Short: "Generate test policies and Services for waypoint conformance",
+		Long: `Print manifests that exercise every AuthorizationPolicy field and match type, for
+both ALLOW and DENY, plus one policy that targets the Gateway. Each policy has its
+own Service without pods, so test requests reach no application. All resource
+names start with "` + conformance.MatrixPrefix + `".`,
 		Example: `  waypoint conformance matrix -n shop | kubectl apply -f -
   waypoint conformance -n shop --probe 'Service/shop/` + conformance.MatrixPrefix + `*'
   waypoint conformance matrix -n shop | kubectl delete -f -`,
@@ -247,6 +266,7 @@ Gateway. Names begin with ` + conformance.MatrixPrefix + `. No application is co
 			return err
 		},
 	}
-	c.Flags().StringVarP(&namespace, "namespace", "n", "default", "of the Gateway, and of what is written")
+	c.Flags().StringVarP(&namespace, "namespace", "n", "default", "namespace of the Gateway and of the generated "+
+		"resources")
 	return c
 }

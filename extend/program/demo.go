@@ -31,12 +31,14 @@ func demoCommand(extensions []extend.Extension) *cobra.Command {
 	var begin string
 	c := &cobra.Command{
 		Use:   "demo",
-		Short: "Run everything on this machine: control plane, waypoint, client, destination",
-		Long: `Runs the waypoint with an embedded control plane, a CA, a client node and a destination node with a hello-world
-service, all on loopback.
+		Short: "Run a waypoint and a small mesh locally, without a cluster",
+		Long: `Run the waypoint on loopback with an embedded control plane, a CA, a client and a
+hello-world service.
 
--f takes a file or a folder of yours, and follows its changes. A policy or a route alone is enough: the rest comes from the demo's own manifests, and what yours name
-and nobody defines is made up. With a Gateway among them they are a whole mesh.`,
+Use -f to load your own manifests. The demo reloads them when they change. A
+single policy or route is enough: the demo adds its built-in manifests and
+generates any Services and clients that yours refer to. If your manifests include
+a Gateway, they are treated as the complete mesh.`,
 		Example: `  waypoint demo -f policy.yaml
   waypoint demo --init mesh/ && waypoint demo -f mesh/
   waypoint demo -f policy.yaml --backend cart=localhost:3000`,
@@ -50,7 +52,7 @@ and nobody defines is made up. With a Gateway among them they are a whole mesh.`
 				if err := demo.Init(begin); err != nil {
 					return err
 				}
-				fmt.Fprintf(o.Out, "the demo's manifests are in %[1]s; run them with: waypoint demo -f %[1]s\n", begin)
+				fmt.Fprintf(o.Out, "wrote the demo manifests to %[1]s; run them with: waypoint demo -f %[1]s\n", begin)
 				return nil
 			}
 			if !once {
@@ -63,11 +65,16 @@ and nobody defines is made up. With a Gateway among them they are a whole mesh.`
 			return err
 		},
 	}
-	c.Flags().StringVarP(&o.Dir, "filename", "f", "", "file or folder with manifests (AuthorizationPolicy, RequestAuthentication, HTTPRoute, WasmPlugin, Service, Deployment, Gateway …)")
-	c.Flags().StringVar(&begin, "init", "", "write the demo's manifests into this folder, to begin with, and end")
-	c.Flags().StringToStringVar(&o.Backends, "backend", nil, "a program of yours as a Service's pods: cart=localhost:3000")
-	c.Flags().BoolVar(&once, "once", false, "make the demo's own requests, print a table, exit 1 when an answer is not the expected one")
-	c.Flags().StringVar(&o.Listen, "listen", "", "the way in (default 127.0.0.1:8080, or a free port when that is taken)")
-	c.Flags().StringVar(&o.AccessLog, "access-log", "", "file to keep the access log in, such as for waypoint authz replay and suggest")
+	c.Flags().StringArrayVarP(&o.Paths, "filename", "f", nil, "manifest file or directory with policies, routes, plugins, "+
+		"Services, workloads or a Gateway (repeatable)")
+	c.Flags().StringVar(&begin, "init", "", "write the built-in manifests to this directory and exit")
+	c.Flags().StringToStringVar(&o.Backends, "backend", nil, "use your own local server as a Service's backend, such "+
+		"as cart=localhost:3000")
+	c.Flags().BoolVar(&once, "once", false, "run a built-in scenario, print the results and exit (with code 1 if a "+
+		"response is unexpected)")
+	c.Flags().StringVar(&o.Listen, "listen", "", "address for test requests (default 127.0.0.1:8080, or a free port "+
+		"if it is in use)")
+	c.Flags().StringVar(&o.AccessLog, "access-log", "", "write the access log to this file, for example for waypoint "+
+		"authz replay")
 	return c
 }

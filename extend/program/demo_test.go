@@ -112,7 +112,7 @@ func TestDemoReload(t *testing.T) {
 	out := &output{}
 	ended := make(chan error, 1)
 	go func() {
-		ended <- demo.Run(ctx, demo.Options{Dir: dir, AnyPort: true, Out: out, Version: version, Admin: adminSources})
+		ended <- demo.Run(ctx, demo.Options{Paths: []string{dir}, AnyPort: true, Out: out, Version: version, Admin: adminSources})
 	}()
 	defer func() {
 		cancel()
@@ -120,8 +120,8 @@ func TestDemoReload(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	out.await(t, "way in")
-	_, after, _ := strings.Cut(out.String(), "way in   ")
+	out.await(t, "  listen   ")
+	_, after, _ := strings.Cut(out.String(), "  listen   ")
 	url := strings.Fields(after)[0] + "/hello"
 	post := func() int {
 		t.Helper()
@@ -136,7 +136,7 @@ func TestDemoReload(t *testing.T) {
 	if got := post(); got != 403 {
 		t.Errorf("POST: %d, want 403", got)
 	}
-	out.await(t, `allow-get rule 0: header :method: wanted "GET", got "POST"`)
+	out.await(t, `allow-get rule 0: header :method: expected "GET", got "POST"`)
 
 	policy := filepath.Join(dir, "policy.yaml")
 	b, err := os.ReadFile(policy)
@@ -151,12 +151,12 @@ func TestDemoReload(t *testing.T) {
 		}
 	}
 	write(strings.Replace(string(b), "methods:", "method:", 1))
-	out.await(t, "document 1, AuthorizationPolicy default/allow-get: spec.rules[0].to[0].operation.method: no such field; did you mean methods?")
+	out.await(t, "document 1, AuthorizationPolicy default/allow-get: spec.rules[0].to[0].operation.method: unknown field; did you mean methods?")
 	if got := post(); got != 403 {
 		t.Errorf("POST under a broken file: %d, want 403 as before", got)
 	}
 	write(strings.Replace(string(b), `["GET"]`, `["GET", "POST"]`, 1))
-	out.await(t, "manifests in force: 3 services, 1 policies")
+	out.await(t, "applied manifests: 3 services, 1 policies")
 	if got := post(); got != 200 {
 		t.Errorf("POST after it was allowed: %d, want 200", got)
 	}
@@ -167,7 +167,7 @@ func TestDemoReload(t *testing.T) {
 	if err := os.WriteFile(route, []byte(broken), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	out.await(t, "the waypoint refuses it:")
+	out.await(t, "the waypoint rejected the configuration:")
 	if got := post(); got != 200 {
 		t.Errorf("POST after a refused configuration: %d, want 200 as before", got)
 	}

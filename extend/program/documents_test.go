@@ -116,8 +116,8 @@ func demoFor(t *testing.T, args []string) string {
 			t.Errorf("waypoint %s: exit code %d\n%s", strings.Join(args, " "), code, out)
 		}
 	})
-	out.await(t, "way in")
-	_, after, _ := strings.Cut(out.String(), "way in   ")
+	out.await(t, "  listen   ")
+	_, after, _ := strings.Cut(out.String(), "  listen   ")
 	return strings.Fields(after)[0]
 }
 

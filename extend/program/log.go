@@ -14,7 +14,7 @@ func processLog(out io.Writer, asJSON bool, level *slog.LevelVar) (*slog.Logger,
 	var log *slog.Logger
 	files := accesslog.NewFiles(accesslog.FileOptions{Stdout: out})
 	files.OnLost(func(path string, lines uint64) {
-		log.Warn("log lines were lost: nobody read them, or not fast enough", "file", path, "lines", lines)
+		log.Warn("dropped log lines because the output was blocked or too slow", "file", path, "lines", lines)
 	})
 	log = newLogger(files.Log(), asJSON, level)
 	return log, files

@@ -34,7 +34,7 @@ func TestNobodyReadsTheLog(t *testing.T) {
 
 	lines := bufio.NewScanner(reader)
 	for lines.Scan() {
-		if strings.Contains(lines.Text(), "log lines were lost") && strings.Contains(lines.Text(), "file=/dev/stdout") {
+		if strings.Contains(lines.Text(), "dropped log lines") && strings.Contains(lines.Text(), "file=/dev/stdout") {
 			break
 		}
 	}

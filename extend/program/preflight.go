@@ -9,27 +9,36 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/extend/program/internal/complete"
 	"github.com/gowaypoint/gowaypoint/extend/program/internal/preflight"
 )
 
 func preflightCommand(extensions []extend.Extension) *cobra.Command {
 	var output string
 	var strict bool
+	var files []string
 	c := &cobra.Command{
 		Use:   "preflight [FILE]",
-		Short: "Say what would change if this waypoint took the place of an Envoy waypoint",
-		Long: `Reads the config_dump of the Envoy waypoint that runs today, from a file or from standard input, and says service by service what would stay the
-same, what would differ in a way that somebody could notice, and what would be refused: with the object that asks for it, and what to do.
+		Short: "Check whether an Envoy waypoint can be migrated to gowaypoint",
+		Long: `Read the config_dump of an Envoy waypoint from a file or standard input, and report
+for each service which settings gowaypoint would handle differently. A setting
+either "differs" (traffic keeps flowing, but behaves differently) or "fails
+closed" (gowaypoint rejects the affected traffic). Each finding names the resource
+that configures the setting and the action to take.
 
-Exit code: 0 if nothing would be refused, 1 if something would, 2 if the file cannot be read.`,
+Exit codes: 0 if nothing fails closed, 1 if something does (or, with --strict, if
+anything differs), 2 if the input cannot be read.`,
 		Example: `  istioctl proxy-config all deploy/waypoint -n shop -o json | waypoint preflight
-  waypoint preflight --strict envoy.json     # 1 for a difference, too`,
+  waypoint preflight --strict envoy.json`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if output != "" && output != "json" {
-				return usageError{fmt.Errorf("output %q is not known; use json", output)}
+				return usageError{fmt.Errorf("invalid --output %q: must be json", output)}
 			}
-			r, err := checkDump(cmd.InOrStdin(), args, extensions)
+			if files = append(files, args...); len(files) > 1 {
+				return usageError{fmt.Errorf("got %d files, but preflight reads only one config_dump at a time", len(files))}
+			}
+			r, err := checkDump(cmd.InOrStdin(), files, extensions)
 			if err != nil {
 				return usageError{err}
 			}
@@ -47,8 +56,10 @@ Exit code: 0 if nothing would be refused, 1 if something would, 2 if the file ca
 			return err
 		},
 	}
-	c.Flags().StringVarP(&output, "output", "o", "", "json")
-	c.Flags().BoolVar(&strict, "strict", false, "end with 1 if something would differ, too")
+	c.Flags().StringVarP(&output, "output", "o", "", "output format: json (default: text)")
+	complete.Values(c, "output", "json")
+	c.Flags().StringArrayVarP(&files, "filename", "f", nil, `config_dump file, instead of the FILE argument; "-" is standard input`)
+	c.Flags().BoolVar(&strict, "strict", false, "also exit with code 1 if a setting differs")
 	return c
 }
 

@@ -24,7 +24,7 @@ func Main(extensions ...extend.Extension) {
 	names := map[string]bool{}
 	for _, e := range extensions {
 		if names[e.Name()] {
-			panic("program: there are two extensions " + e.Name())
+			panic("program: duplicate extension name " + e.Name())
 		}
 		names[e.Name()] = true
 	}
@@ -52,7 +52,7 @@ func run(ctx context.Context, root *cobra.Command) int {
 	case authzcmd.Owns(c), errors.As(err, &usage):
 		return 2
 	case !begun:
-		fmt.Fprintf(root.ErrOrStderr(), "%s --help shows how it is used.\n", c.CommandPath())
+		fmt.Fprintf(root.ErrOrStderr(), "Run \"%s --help\" for usage.\n", c.CommandPath())
 		return 2
 	}
 	return 255 // pilot-agent ends with -1
@@ -86,12 +86,12 @@ func (c exitCode) ExitCode() int { return int(c) }
 func command(extensions ...extend.Extension) *cobra.Command {
 	root := &cobra.Command{
 		Use:           "waypoint",
-		Short:         "An Istio ambient waypoint that is not Envoy",
+		Short:         "A waypoint proxy for Istio ambient mode, with tools for authorization policies",
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
 	// cobra's own flag needs a template, with which the program would be larger by 8 MB; see waypoint/admin/index.go.
-	version := root.Flags().BoolP("version", "v", false, "version for waypoint")
+	version := root.Flags().BoolP("version", "v", false, "print the version")
 	root.RunE = func(cmd *cobra.Command, _ []string) error {
 		if !*version {
 			return cmd.Help()
@@ -99,8 +99,14 @@ func command(extensions ...extend.Extension) *cobra.Command {
 		_, err := fmt.Fprintln(cmd.OutOrStdout(), versionText())
 		return err
 	}
-	root.AddCommand(proxyCommand(extensions), requestCommand(), waitCommand(), versionCommand(), demoCommand(extensions), topCommand(), tapCommand(), preflightCommand(extensions), conformanceCommand(),
-		applyCommand(), statusCommand(), canaryCommand(), deleteCommand(), authzcmd.Command())
+	root.SetGlobalNormalizationFunc(normalizeFlag)
+	addGroup(root, "Try it locally", demoCommand(extensions))
+	addGroup(root, "Migrate and deploy",
+		preflightCommand(extensions), applyCommand(), statusCommand(), canaryCommand(), deleteCommand())
+	addGroup(root, "Authorization policies", authzcmd.Command(), conformanceCommand())
+	addGroup(root, "Observe traffic", topCommand(), tapCommand())
+	addGroup(root, "Inside the waypoint pod", proxyCommand(extensions), requestCommand(), waitCommand())
+	root.AddCommand(versionCommand())
 	root.AddCommand(releaseCommands()...)
 	return root
 }

@@ -34,18 +34,19 @@ import (
 func proxyCommand(extensions []extend.Extension) *cobra.Command {
 	return &cobra.Command{
 		Use:   "proxy waypoint [flags]",
-		Short: "Run the waypoint, with pilot-agent's arguments and environment",
-		Long: `Runs the waypoint as the container istio-proxy of its pod. Who it is comes from the environment, as istiod's template of the pod sets it.
+		Short: "Run the waypoint proxy (accepts pilot-agent's arguments and environment)",
+		Long: `Run the waypoint as the istio-proxy container of its pod. The proxy reads its
+identity from the environment variables in istiod's pod template.
 
-  --domain DOMAIN                 namespace and DNS domain of the node's name: shop.svc.cluster.local
-  --serviceCluster NAME           who it is to telemetry (istio-proxy)
-  --concurrency N                 threads; 0 is what ProxyConfig or the CPU limit says
-  --meshConfig FILE               the mesh's configuration (./etc/istio/config/mesh)
-  --log_output_level SCOPE:LEVEL  debug, info, warn, error, fatal or none (default:info)
-  --log_as_json                   one JSON object per line
-  --proxyLogLevel, --proxyComponentLogLevel, --outlierLogPath   as for Envoy
+  --domain DOMAIN                 DNS domain of the node ID, such as shop.svc.cluster.local
+  --serviceCluster NAME           service name for telemetry (default istio-proxy)
+  --concurrency N                 number of threads; 0 uses ProxyConfig or the CPU limit
+  --meshConfig FILE               mesh configuration file (default ./etc/istio/config/mesh)
+  --log_output_level SCOPE:LEVEL  debug, info, warn, error, fatal or none (default default:info)
+  --log_as_json                   log one JSON object per line
+  --proxyLogLevel, --proxyComponentLogLevel, --outlierLogPath   same as for Envoy
 
-Flags that are not known are named in the log and have no effect.`,
+Unknown flags are logged and ignored.`,
 		// The bootstrap reads the flags itself: those it does not know are reported and skipped.
 		DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -68,7 +69,8 @@ func proxy(ctx context.Context, args []string, extensions []extend.Extension) er
 	log, files := processLog(os.Stdout, flags.LogAsJSON, level)
 	defer files.Close()
 	for _, item := range wrong {
-		log.Warn("--log_output_level names no level: known are debug, info, warn, error, fatal and none, alone or as scope:level", "item", item)
+		log.Warn("invalid --log_output_level: expected LEVEL or SCOPE:LEVEL, with a level of debug, info, warn, "+
+			"error, fatal or none", "item", item)
 	}
 	slog.SetDefault(log)
 	neverWaitForStderr()
@@ -159,7 +161,8 @@ func leftOut(b *bootstrap.Bootstrap) []bootstrap.Report {
 	}
 	d := &b.Discovery
 	add(b.CompliancePolicy != "", true, "env COMPLIANCE_POLICY", b.CompliancePolicy,
-		"connections to istiod and its CA use Go's TLS defaults; those of the mesh are as istiod's TLS contexts say")
+		"connections to istiod and its CA use Go's default TLS settings; mesh connections use the TLS settings from "+
+			"istiod")
 	add(d.SendTokenInPlaintext, true, "env XDS_AUTH_PLAINTEXT", "true", "the token is never sent without TLS")
 	return out
 }
@@ -173,7 +176,7 @@ func logStart(log *slog.Logger, b *bootstrap.Bootstrap) {
 		if r.Loud {
 			l = slog.LevelWarn
 		}
-		log.Log(context.Background(), l, "setting is not honoured", "setting", r.Field, "value", r.Value, "why", r.Why)
+		log.Log(context.Background(), l, "unsupported setting", "setting", r.Field, "value", r.Value, "why", r.Why)
 	}
 }
 
@@ -221,11 +224,11 @@ func roots(root, file string) (*x509.CertPool, error) {
 	}
 	pem, err := os.ReadFile(under(root, file))
 	if err != nil {
-		return nil, fmt.Errorf("istiod's root certificate: %w", err)
+		return nil, fmt.Errorf("cannot read istiod's root certificate: %w", err)
 	}
 	pool := x509.NewCertPool()
 	if !pool.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("istiod's root certificate: %s holds no certificate", file)
+		return nil, fmt.Errorf("cannot read istiod's root certificate: %s contains no PEM certificate", file)
 	}
 	return pool, nil
 }

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/extend/program/internal/complete"
 )
 
 // requestPorts are those that pilot-agent allows.
@@ -18,11 +20,11 @@ func requestCommand() *cobra.Command {
 	var port int
 	c := &cobra.Command{
 		Use:   "request METHOD PATH [BODY]",
-		Short: "Make an HTTP request to the waypoint's admin port",
+		Short: "Send an HTTP request to the local waypoint's admin port",
 		Args:  cobra.RangeArgs(2, 3),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !requestPorts[port] {
-				return usageError{fmt.Errorf("debug port %d is not allowed; use 15000, 15020, 15021 or 15004", port)}
+				return usageError{fmt.Errorf("invalid --debug-port %d: must be 15000, 15020, 15021 or 15004", port)}
 			}
 			body := ""
 			if len(args) == 3 {
@@ -31,7 +33,8 @@ func requestCommand() *cobra.Command {
 			return request(cmd.Context(), cmd.OutOrStdout(), fmt.Sprintf("http://localhost:%d", port), args[0], args[1], body)
 		},
 	}
-	c.Flags().IntVar(&port, "debug-port", 15000, "the port to ask")
+	c.Flags().IntVar(&port, "debug-port", 15000, "local port to send the request to: 15000, 15020, 15021 or 15004")
+	complete.Values(c, "debug-port", "15000", "15020", "15021", "15004")
 	return c
 }
 
@@ -48,7 +51,7 @@ func request(ctx context.Context, out io.Writer, base, method, path, body string
 	}
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
-		return fmt.Errorf("command failed: is the waypoint running here? %w", err)
+		return fmt.Errorf("cannot reach the waypoint (run this command inside its pod): %w", err)
 	}
 	defer func() { _ = resp.Body.Close() }()
 	b, err := io.ReadAll(resp.Body)

@@ -9,56 +9,57 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/gowaypoint/gowaypoint/extend/program/internal/kubectl"
+	"github.com/gowaypoint/gowaypoint/extend/program/internal/complete"
 	"github.com/gowaypoint/gowaypoint/extend/program/internal/rollout"
 )
 
 // rolloutFlags are those of apply, canary and delete.
 type rolloutFlags struct {
 	namespace string
-	kubectl   []string
+	cluster   clusterFlags
 	yes       bool
 	force     bool
 }
 
 func (f *rolloutFlags) add(c *cobra.Command) *cobra.Command {
-	c.Flags().StringVarP(&f.namespace, "namespace", "n", "default", "of the waypoint")
-	c.Flags().StringSliceVar(&f.kubectl, "kubectl", kubectl.Default, "the command and its flags, such as kubectl,--context,lab")
+	c.Flags().StringVarP(&f.namespace, "namespace", "n", "default", "namespace of the waypoint")
+	f.cluster.register(c)
 	return c
 }
 
 func (f *rolloutFlags) addYes(c *cobra.Command) *cobra.Command {
-	c.Flags().BoolVar(&f.yes, "yes", false, "do it; without, the commands are printed")
-	c.Flags().BoolVar(&f.force, "force", false, "go on although nobody would enforce some of the policies afterwards")
+	c.Flags().BoolVar(&f.yes, "yes", false, "run the kubectl commands instead of printing them")
+	c.Flags().BoolVar(&f.force, "force", false, "continue even if the change leaves policies unenforced")
 	return f.add(c)
 }
 
 // do prints the steps, or does them. It does neither if they would leave a policy without anybody who enforces it, unless told to go on.
 func (f *rolloutFlags) do(c *cobra.Command, found *rollout.Found, steps []rollout.Step, notes ...string) error {
-	out, k := c.OutOrStdout(), kubectl.Command(f.kubectl)
+	out, k := c.OutOrStdout(), f.cluster.command()
 	lost, err := found.Lost(steps)
 	for _, l := range lost {
-		fmt.Fprintln(out, "# nobody would enforce", l, "any more")
+		fmt.Fprintln(out, "# this change would stop enforcing", l)
 	}
 	switch {
 	case f.force:
 	case err != nil:
-		return usageError{fmt.Errorf("%w\nNothing has been changed. --force goes on all the same", err)}
+		return usageError{fmt.Errorf("%w\nNothing was changed. Use --force to continue anyway", err)}
 	case len(lost) > 0:
-		return usageError{errors.New("requests would get through that are refused today. Nothing has been changed. --force goes on all the same")}
+		return usageError{errors.New("this change would allow requests that are denied today. Nothing was changed. " +
+			"Use --force to continue anyway")}
 	}
 	for _, n := range notes {
 		fmt.Fprintln(out, "#", n)
 	}
 	if len(steps) == 0 {
-		fmt.Fprintln(out, "There is nothing to change.")
+		fmt.Fprintln(out, "Nothing to change.")
 		return nil
 	}
 	if !f.yes {
 		for i := range steps {
 			fmt.Fprintln(out, steps[i].Line(k))
 		}
-		fmt.Fprintln(c.ErrOrStderr(), "\nNothing has been changed. --yes does all of this.")
+		fmt.Fprintln(c.ErrOrStderr(), "\nNothing was changed. Add --yes to run these commands.")
 		return nil
 	}
 	said, err := rollout.Run(c.Context(), k, steps)
@@ -67,28 +68,32 @@ func (f *rolloutFlags) do(c *cobra.Command, found *rollout.Found, steps []rollou
 }
 
 func (f *rolloutFlags) find(ctx context.Context) (*rollout.Found, error) {
-	return rollout.Find(ctx, f.kubectl, f.namespace)
+	return rollout.Find(ctx, f.cluster.command(), f.namespace)
 }
 
 func applyCommand() *cobra.Command {
 	f, o, canary := &rolloutFlags{}, rollout.Options{}, ""
 	c := &cobra.Command{
 		Use:   "apply --service-account NAME --image IMAGE",
-		Short: "Put a waypoint in front of one service account's workloads",
-		Long: `Prints the commands that give the Services of one service account a waypoint of their own, and does them with --yes: a Gateway, and the labels that lead
-to it. You need the rights of a namespace's admin, and kubectl.
+		Short: "Deploy a waypoint for the workloads of one service account",
+		Long: `Create a waypoint Gateway for one service account and label the account's
+Services to use it. By default, the command only prints the kubectl commands.
+Add --yes to run them. You need kubectl and admin access to the namespace.
 
-It says first which policies nobody would enforce afterwards, and then goes on with --force alone. So do canary and delete.`,
+If the change would leave a policy unenforced, the command lists those policies
+and stops, unless you pass --force.`,
 		Example: `  waypoint apply --service-account cart -n shop --image registry.example/gowaypoint/waypoint:0.1.0
   waypoint apply --service-account cart -n shop --image registry.example/gowaypoint/waypoint:0.1.0 --yes
   waypoint status cart-waypoint -n shop`,
 		Args: cobra.NoArgs,
 		RunE: func(c *cobra.Command, _ []string) error {
 			if o.Account == "" {
-				return usageError{errors.New("--service-account says whose pods get the waypoint")}
+				return usageError{errors.New("--service-account is required: it selects the pods that will use the " +
+					"waypoint")}
 			}
 			if !c.Flags().Changed("image") {
-				return usageError{errors.New("--image says where the cluster finds this waypoint's image (make image writes one); --image= takes Istio's own")}
+				return usageError{errors.New("--image is required: specify a gowaypoint image that the cluster can " +
+					"pull (\"make image\" builds one), or --image= for Istio's default Envoy image")}
 			}
 			var err error
 			if o.Percent, err = percent(canary); err != nil {
@@ -105,12 +110,17 @@ It says first which policies nobody would enforce afterwards, and then goes on w
 			return f.do(c, found, steps, notes...)
 		},
 	}
-	c.Flags().StringVar(&o.Account, "service-account", "", "whose pods it is for")
-	c.Flags().StringVar(&o.Waypoint, "name", "", "of the Gateway; default: the service account's with -waypoint")
-	c.Flags().StringVar(&o.Image, "image", "", "of the waypoint")
-	c.Flags().StringVar(&o.Revision, "revision", "", "of the istiod that is to make it; default: as the Services' waypoint of today")
-	c.Flags().StringVar(&canary, "canary", "100%", "the share of connections that goes through it; 0% makes it and sends it nothing. For the rest, the Services need a waypoint already")
-	c.Flags().StringVar(&o.For, "for", "service", "service, workload (what is sent to the pods' own addresses) or all")
+	c.Flags().StringVar(&o.Account, "service-account", "", "service account whose pods will use the waypoint (required)")
+	c.Flags().StringVar(&o.Waypoint, "name", "", "name of the Gateway (default: SERVICE-ACCOUNT-waypoint)")
+	c.Flags().StringVar(&o.Image, "image", "", "container image for the waypoint (required; an empty value selects "+
+		"Istio's Envoy image)")
+	c.Flags().StringVar(&o.Revision, "revision", "", "istiod revision that deploys the waypoint (default: that of "+
+		"the Services' current waypoint)")
+	c.Flags().StringVar(&canary, "canary", "100%", "percentage of connections to send to the new waypoint; the rest "+
+		"use the Services' current waypoint")
+	c.Flags().StringVar(&o.For, "for", "service", "traffic that the waypoint handles: service, workload (sent to pod "+
+		"IPs) or all")
+	complete.Values(c, "for", "service", "workload", "all")
 	return f.addYes(c)
 }
 
@@ -118,14 +128,16 @@ func statusCommand() *cobra.Command {
 	f := &rolloutFlags{}
 	return f.add(&cobra.Command{
 		Use:   "status GATEWAY",
-		Short: "Say whether traffic really goes through a waypoint",
-		Long: `Says whether istiod has made the waypoint, whether it is ready, which Services go through it, whether it has seen requests, and which policies hold.
+		Short: "Check that traffic flows through a waypoint",
+		Long: `Check that istiod has programmed the waypoint, that it has ready pods, that
+Services use it and that it has handled requests. Also list the policies that
+apply to it. Each line starts with "ok" or "NO".
 
-Exit code: 1 if one of these is not so.`,
+Exits with code 1 if any check fails.`,
 		Example: "  waypoint status cart-waypoint -n shop",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
-			facts, err := rollout.Status(c.Context(), f.kubectl, f.namespace, args[0])
+			facts, err := rollout.Status(c.Context(), f.cluster.command(), f.namespace, args[0])
 			if err != nil {
 				return err
 			}
@@ -149,9 +161,15 @@ func canaryCommand() *cobra.Command {
 	f, o := &rolloutFlags{}, rollout.Options{}
 	c := &cobra.Command{
 		Use:   "canary PERCENT --service-account NAME",
-		Short: "Send a share of a service account's traffic through its own waypoint",
-		Long: `Changes the share of connections that goes through the waypoint of waypoint apply: 100% ends the trial well, 0% goes back from anywhere. The rest goes through the waypoint that
-the Services had before. It takes Istio 1.32; older ones pass over the label.`,
+		Short: "Shift a percentage of a service account's traffic to its waypoint",
+		Long: `Set the percentage of connections sent to the waypoint created by "waypoint
+apply". The remaining connections use the Services' previous waypoint. Use 100%
+to complete the rollout, or 0% to roll back at any stage. Percentages in between
+require Istio 1.32; earlier versions ignore the canary label.
+
+By default, the command only prints the kubectl commands. Add --yes to run them.
+If the change would leave a policy unenforced, the command lists those policies
+and stops, unless you pass --force.`,
 		Example: `  waypoint apply --service-account cart -n shop --image registry.example/gowaypoint/waypoint:0.1.0 --canary 10% --yes
   waypoint canary 50% --service-account cart -n shop --yes`,
 		Args: cobra.ExactArgs(1),
@@ -160,7 +178,7 @@ the Services had before. It takes Istio 1.32; older ones pass over the label.`,
 				return usageError{err}
 			}
 			if o.Account == "" {
-				return usageError{errors.New("--service-account says whose traffic")}
+				return usageError{errors.New("--service-account is required: it selects the traffic to shift")}
 			}
 			found, err := f.find(c.Context())
 			if err != nil {
@@ -173,8 +191,8 @@ the Services had before. It takes Istio 1.32; older ones pass over the label.`,
 			return f.do(c, found, steps, notes...)
 		},
 	}
-	c.Flags().StringVar(&o.Account, "service-account", "", "whose traffic")
-	c.Flags().StringVar(&o.Waypoint, "name", "", "of the Gateway; default: the service account's with -waypoint")
+	c.Flags().StringVar(&o.Account, "service-account", "", "service account whose traffic is shifted (required)")
+	c.Flags().StringVar(&o.Waypoint, "name", "", "name of the Gateway (default: SERVICE-ACCOUNT-waypoint)")
 	return f.addYes(c)
 }
 
@@ -182,7 +200,7 @@ the Services had before. It takes Istio 1.32; older ones pass over the label.`,
 func percent(s string) (int, error) {
 	n, err := strconv.Atoi(strings.TrimSuffix(s, "%"))
 	if err != nil || n < 0 || n > 100 {
-		return 0, fmt.Errorf("%q is no share; want 0%% to 100%%", s)
+		return 0, fmt.Errorf("invalid percentage %q: must be between 0%% and 100%%", s)
 	}
 	return n, nil
 }
@@ -190,8 +208,15 @@ func percent(s string) (int, error) {
 func deleteCommand() *cobra.Command {
 	f := &rolloutFlags{}
 	return f.addYes(&cobra.Command{
-		Use:     "delete GATEWAY",
-		Short:   "Take a waypoint away, and the labels that lead to it",
+		Use:   "delete GATEWAY",
+		Short: "Delete a waypoint and remove the labels that refer to it",
+		Long: `Remove every label that refers to the waypoint, wait for istiod to apply the
+change, and then delete the Gateway. Services that used another waypoint before
+"waypoint apply" return to it.
+
+By default, the command only prints the kubectl commands. Add --yes to run them.
+If the change would leave a policy unenforced, the command lists those policies
+and stops, unless you pass --force.`,
 		Example: "  waypoint delete cart-waypoint -n shop --yes",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -199,7 +224,7 @@ func deleteCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			steps, notes, err := rollout.Delete(c.Context(), f.kubectl, found, args[0])
+			steps, notes, err := rollout.Delete(c.Context(), f.cluster.command(), found, args[0])
 			if err != nil {
 				return usageError{err}
 			}

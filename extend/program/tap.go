@@ -16,6 +16,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/gowaypoint/gowaypoint/extend/program/internal/complete"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
@@ -25,9 +26,13 @@ func tapCommand() *cobra.Command {
 	var raw bool
 	c := &cobra.Command{
 		Use:   "tap",
-		Short: "Show the requests of a waypoint as they end, with verdict and reason",
-		Long: `Shows a line for each request that the waypoint has finished: what became of it, and why it was denied or failed. The waypoint is the one whose admin port
---admin names; see waypoint top. It shows at most 100 requests a second, and says how many it has left out.`,
+		Short: "Stream a waypoint's requests with their decisions and failure reasons",
+		Long: `Print a line for each request that the waypoint completes, with its status and the
+reason for any denial or failure. Run the command in the waypoint's pod, or use
+kubectl port-forward to reach its admin port.
+
+At most 100 requests per second are shown. The output reports how many were
+skipped.`,
 		Example: `  kubectl exec deploy/waypoint -- pilot-agent tap --status denied
   kubectl port-forward deploy/waypoint 15000 & waypoint tap --service cart.shop --json`,
 		Args: cobra.NoArgs,
@@ -46,12 +51,13 @@ func tapCommand() *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&base, "admin", "http://localhost:15000", "the waypoint's admin port")
-	f.StringVar(&service, "service", "", "part of the service's host name")
-	f.StringVar(&path, "path", "", "what the path begins with")
-	f.StringVar(&status, "status", "", "a status such as 503, a class such as 5xx, denied, or failed")
-	f.StringVar(&client, "client", "", "part of the client's identity or address")
-	f.BoolVar(&raw, "json", false, "write each request as a line of JSON")
+	f.StringVar(&base, "admin", "http://localhost:15000", "address of the waypoint's admin port")
+	f.StringVar(&service, "service", "", "show only services whose hostname contains this text")
+	f.StringVar(&path, "path", "", "show only paths with this prefix")
+	f.StringVar(&status, "status", "", "show only this status (503), status class (5xx), \"denied\" or \"failed\"")
+	f.StringVar(&client, "client", "", "show only clients whose identity or address contains this text")
+	complete.Values(c, "status", "denied", "failed", "2xx", "3xx", "4xx", "5xx")
+	f.BoolVar(&raw, "json", false, "print each request as a line of JSON")
 	return c
 }
 
@@ -63,12 +69,12 @@ func showTap(ctx context.Context, address string, raw bool, out io.Writer) error
 	}
 	answer, err := http.DefaultClient.Do(r)
 	if err != nil {
-		return fmt.Errorf("is the waypoint running there? --admin says where its admin port is: %w", err)
+		return fmt.Errorf("cannot reach the waypoint's admin port (set its address with --admin): %w", err)
 	}
 	defer func() { _ = answer.Body.Close() }() // it was read only
 	if answer.StatusCode != http.StatusOK {
 		text, _ := io.ReadAll(io.LimitReader(answer.Body, 4096)) // the status says enough without
-		return fmt.Errorf("the waypoint answers %s: %s", answer.Status, strings.TrimSpace(string(text)))
+		return fmt.Errorf("the waypoint returned %s: %s", answer.Status, strings.TrimSpace(string(text)))
 	}
 	lines := bufio.NewScanner(answer.Body)
 	lines.Buffer(nil, 1<<20) // a line has some texts of 512 bytes each
@@ -98,7 +104,7 @@ func showTap(ctx context.Context, address string, raw bool, out io.Writer) error
 func tapText(l *admin.TapLine) string {
 	missed := ""
 	if l.Missed > 0 {
-		missed = fmt.Sprintf("… %d more requests were too many to show: narrow it down\n", l.Missed)
+		missed = fmt.Sprintf("… skipped %d requests; use filters to reduce the rate\n", l.Missed)
 	}
 	r := l.Request
 	if r == nil {

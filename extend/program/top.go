@@ -31,18 +31,20 @@ func topCommand() *cobra.Command {
 	o := topOptions{stay: 10 * time.Second}
 	c := &cobra.Command{
 		Use:   "top",
-		Short: "Show live what a waypoint does, by route and by policy, and why requests fail",
-		Long: `Shows, every few seconds, requests, errors, denials and how long they took by route, and decisions by policy, and
-failures by cause, of the waypoint whose admin port --admin names: in its pod that is the one beside it, and from elsewhere what kubectl port-forward leads to.
+		Short: "Show live traffic by route, policy and failure cause",
+		Long: `Show request rates, errors, denials and latency per route, decisions per policy,
+and failures per cause. Run the command in the waypoint's pod, or use kubectl
+port-forward to reach its admin port.
 
-Routes are counted while somebody looks, so the first figures come after one interval.`,
+The waypoint collects per-route statistics only while a client is watching, so
+the first figures appear after one interval.`,
 		Example: `  kubectl exec deploy/waypoint -- pilot-agent top --once
   kubectl port-forward deploy/waypoint 15000 & waypoint top
   waypoint top --once --json | jq '.policies[] | select(.result == "denied" and .in_window > 0)'`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.interval < 100*time.Millisecond {
-				return usageError{fmt.Errorf("--interval %v: wanted 100ms or more", o.interval)}
+				return usageError{fmt.Errorf("invalid --interval %v: must be at least 100ms", o.interval)}
 			}
 			var err error
 			if o.url, err = baseURL(o.url, adminPort); err != nil {
@@ -52,11 +54,11 @@ Routes are counted while somebody looks, so the first figures come after one int
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&o.url, "admin", "http://localhost:15000", "the waypoint's admin port")
-	f.DurationVar(&o.interval, "interval", 2*time.Second, "how long each window is")
-	f.BoolVar(&o.once, "once", false, "show one window and end")
-	f.BoolVar(&o.json, "json", false, "write each window as a line of JSON")
-	f.IntVar(&o.rows, "rows", 20, "how many routes, policies and causes to show")
+	f.StringVar(&o.url, "admin", "http://localhost:15000", "address of the waypoint's admin port")
+	f.DurationVar(&o.interval, "interval", 2*time.Second, "refresh interval")
+	f.BoolVar(&o.once, "once", false, "print the statistics for one interval and exit")
+	f.BoolVar(&o.json, "json", false, "print each interval as a line of JSON")
+	f.IntVar(&o.rows, "rows", 20, "maximum number of rows per table")
 	return c
 }
 
@@ -132,11 +134,11 @@ func look(ctx context.Context, base string) (*admin.Top, error) {
 	}
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
-		return nil, fmt.Errorf("is the waypoint running there? --admin says where its admin port is: %w", err)
+		return nil, fmt.Errorf("cannot reach the waypoint's admin port (set its address with --admin): %w", err)
 	}
 	defer func() { _ = resp.Body.Close() }()
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s/top answers %s: is that the admin port of a gowaypoint?", base, resp.Status)
+		return nil, fmt.Errorf("%s/top returned %s; check that --admin points to a gowaypoint admin port", base, resp.Status)
 	}
 	var t admin.Top
 	if err := json.NewDecoder(resp.Body).Decode(&t); err != nil {

@@ -50,7 +50,7 @@ func TestTop(t *testing.T) {
 		_, rest, _ := strings.Cut(out.String(), label)
 		return strings.Trim(strings.Fields(rest)[0], ",")
 	}
-	in, adminURL := after("way in   "), strings.TrimSuffix(after("admin    "), "/config_dump")
+	in, adminURL := after("  listen   "), strings.TrimSuffix(after("admin    "), "/config_dump")
 
 	// Each look at the admin port comes after some requests, so that no window is empty.
 	target, err := url.Parse(adminURL)
@@ -129,8 +129,9 @@ func TestTopRefused(t *testing.T) {
 	other := httptest.NewServer(http.NotFoundHandler())
 	defer other.Close()
 	for _, c := range []struct{ url, interval, want string }{
-		{other.URL, "1s", "is that the admin port of a gowaypoint?"}, {"http://127.0.0.1:1", "1s", "is the waypoint running there?"},
-		{other.URL, "1ms", "--interval 1ms: wanted 100ms or more"},
+		{other.URL, "1s", "check that --admin points to a gowaypoint admin port"}, {"http://127.0.0.1:1", "1s", "cannot reach the waypoint's " +
+			"admin port"},
+		{other.URL, "1ms", "invalid --interval 1ms: must be at least 100ms"},
 	} {
 		root := command()
 		root.SetArgs([]string{"top", "--once", "--admin", c.url, "--interval", c.interval})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/gowaypoint/gowaypoint/extend/program/internal/complete"
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 )
 
@@ -30,7 +31,7 @@ func versionCommand() *cobra.Command {
 					"version": version, "revision": revision(), "golang_version": runtime.Version(), "istio_version": bootstrap.IstioVersion,
 				}})
 			case output != "":
-				return usageError{fmt.Errorf("output %q is not known; use json", output)}
+				return usageError{fmt.Errorf("invalid --output %q: must be json", output)}
 			case short:
 				fmt.Fprintln(out, version)
 			default:
@@ -39,13 +40,14 @@ func versionCommand() *cobra.Command {
 			return nil
 		},
 	}
-	c.Flags().StringVarP(&output, "output", "o", "", "json")
-	c.Flags().BoolVarP(&short, "short", "s", false, "the version only")
+	c.Flags().StringVarP(&output, "output", "o", "", "output format: json (default: text)")
+	complete.Values(c, "output", "json")
+	c.Flags().BoolVarP(&short, "short", "s", false, "print only the version number")
 	return c
 }
 
 func versionText() string {
-	return fmt.Sprintf("gowaypoint %s (revision %s, %s), speaks Istio %s", version, revision(), runtime.Version(), bootstrap.IstioVersion)
+	return fmt.Sprintf("gowaypoint %s (revision %s, %s), compatible with Istio %s", version, revision(), runtime.Version(), bootstrap.IstioVersion)
 }
 
 // revision is the commit that the binary was built from. `go install …@latest` knows the module's version alone, which is a tag, or has the commit at its end.

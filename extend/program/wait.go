@@ -35,10 +35,10 @@ func waitCommand() *cobra.Command {
 		},
 	}
 	// pilot-agent's flags and defaults.
-	c.Flags().IntVar(&timeout, "timeoutSeconds", 60, "how long to wait")
-	c.Flags().IntVar(&requestMillis, "requestTimeoutMillis", 500, "how long one request may take")
-	c.Flags().IntVar(&period, "periodMillis", 500, "how often to ask")
-	c.Flags().StringVar(&url, "url", "http://localhost:15021/healthz/ready", "what to ask")
+	c.Flags().IntVar(&timeout, "timeoutSeconds", 60, "maximum time to wait, in seconds")
+	c.Flags().IntVar(&requestMillis, "requestTimeoutMillis", 500, "timeout for each request, in milliseconds")
+	c.Flags().IntVar(&period, "periodMillis", 500, "time between requests, in milliseconds")
+	c.Flags().StringVar(&url, "url", "http://localhost:15021/healthz/ready", "readiness URL to poll")
 	return c
 }
 

@@ -37,7 +37,7 @@ const clauses = 1000
 // Decide asks the policies about every reading of a request. It passes if each reading does.
 func Decide(chain authz.Chain, readings ...*authz.Request) Verdict {
 	if !enforces(chain) {
-		return Verdict{Reason: "there are no policies: nothing was loaded, or none is for this server"}
+		return Verdict{Reason: "no policies are loaded for this server, so all requests are denied"}
 	}
 	for i, r := range readings {
 		v := chain.Decide(r)
@@ -48,12 +48,13 @@ func Decide(chain authz.Chain, readings ...*authz.Request) Verdict {
 			}
 			if i > 0 {
 				path, _, _ := strings.Cut(r.Path, "?")
-				out.Reason = fmt.Sprintf("the path can also be read as %q: %s", path, out.Reason)
+				out.Reason = fmt.Sprintf("the path can also be interpreted as %q: %s", path, out.Reason)
 			}
 			return out
 		}
 		if v.Custom != nil {
-			return Verdict{Reason: fmt.Sprintf("CUSTOM policy %s matches, and there is nobody to ask its extension provider", words.Rule(v.Custom.Policy, v.Custom.Source))}
+			return Verdict{Reason: fmt.Sprintf("CUSTOM policy %s matched, but this middleware cannot call extension "+
+				"providers", words.Rule(v.Custom.Policy, v.Custom.Source))}
 		}
 	}
 	return Verdict{Allowed: true}
@@ -81,7 +82,7 @@ func Identity(state *tls.ConnectionState) (string, error) {
 	case 1:
 		return found[0], Valid(found[0])
 	}
-	return "", fmt.Errorf("the client's certificate has %d SPIFFE identities", len(found))
+	return "", fmt.Errorf("the client's certificate has %d SPIFFE IDs, expected one", len(found))
 }
 
 // Unverified tells that a client has shown a certificate that crypto/tls did not verify.
@@ -94,7 +95,8 @@ func Valid(identity string) error {
 	u, err := url.Parse(identity)
 	if err != nil || u.Scheme != "spiffe" || u.Host == "" || u.User != nil || u.Port() != "" || strings.ContainsAny(identity, "%?# ") || strings.Contains(u.Path, "//") ||
 		slices.ContainsFunc(strings.Split(u.Path, "/"), func(s string) bool { return s == "." || s == ".." }) {
-		return fmt.Errorf("the client's identity %q is no SPIFFE ID, such as spiffe://cluster.local/ns/shop/sa/web", identity)
+		return fmt.Errorf("the client's identity %q is not a valid SPIFFE ID such as "+
+			"spiffe://cluster.local/ns/shop/sa/web", identity)
 	}
 	return nil
 }
@@ -134,11 +136,11 @@ func Claims(claims map[string]any) (authz.Metadata, error) {
 	}
 	raw, err := json.Marshal(claims) // libraries have types of their own in there
 	if err != nil {
-		return nil, fmt.Errorf("the token's claims: %w", err)
+		return nil, fmt.Errorf("invalid token claims: %w", err)
 	}
 	payload := &structpb.Struct{}
 	if err := payload.UnmarshalJSON(raw); err != nil {
-		return nil, fmt.Errorf("the token's claims: %w", err)
+		return nil, fmt.Errorf("invalid token claims: %w", err)
 	}
 	for _, name := range []string{"scope", "permission"} {
 		if text, ok := payload.GetFields()[name].GetKind().(*structpb.Value_StringValue); ok {
@@ -153,7 +155,7 @@ func Claims(claims map[string]any) (authz.Metadata, error) {
 }
 
 // ErrAddress says that a forwarding header holds something else than addresses.
-var ErrAddress = errors.New("x-forwarded-for has something else than addresses")
+var ErrAddress = errors.New("x-forwarded-for contains a value that is not an IP address")
 
 // Client finds the client's address. Peer is who has connected, and lines are x-forwarded-for. Only what trusted proxies wrote counts, from the
 // end on: the first address from there that is not one of theirs.

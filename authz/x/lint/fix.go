@@ -38,7 +38,7 @@ func (e *Edit) String() string {
 	if !strings.HasSuffix(e.Field, "]") {
 		return "add " + quoted(e.Values)
 	}
-	return "write " + strings.Join(e.Values, " and ")
+	return "replace with " + strings.Join(e.Values, " and ")
 }
 
 func (e *Edit) removesRule() bool { return len(e.Values) == 0 && strings.Count(e.Field, ".") == 1 }

@@ -54,7 +54,7 @@ func (l *linter) traps(p *policy, traps []istio.Trap) {
 				continue // istiod makes these pods, or they are installed with it
 			}
 			if l.set.Mesh.Partial || t.ID == "selects-nothing" && (l.set.Unnamed("AuthorizationPolicy", p.Name) || l.set.Unnamed("Workload", "")) {
-				l.reportAs(Info, p, t.ID, field, "As far as the input tells: "+t.Text, t.Fix)
+				l.reportAs(Info, p, t.ID, field, "The input may be incomplete: "+t.Text, t.Fix)
 			} else {
 				l.report(p, t.ID, field, t.Text, t.Fix)
 			}
@@ -110,16 +110,18 @@ func (l *linter) notAtWaypoint(unplaced []*policy) {
 		}
 		for _, t := range l.tests(p) {
 			if t.HTTP && http == "" {
-				http = fmt.Sprintf(". In ambient mode that leaves ztunnel, which sees no HTTP: a rule such as that of %s, with %s, does not do there what it says (an ALLOW rule allows nothing)", p.name(), t.Name)
+				http = fmt.Sprintf(". In ambient mode, ztunnel enforces such policies and cannot inspect HTTP, so "+
+					"the rule in %s that uses %s does not work as written (an ALLOW rule then allows nothing)", p.name(), t.Name)
 			}
 		}
 	}
 	if more := len(unplaced) - listed; more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))
 	}
-	l.report(unplaced[0], "not-at-waypoint", "spec", "a waypoint looks at no policy without targetRefs, be it for a selector or for a whole namespace, and the input does not tell "+
-		"who enforces "+strings.Join(names, ", ")+http,
-		"for a waypoint, name the Service or the Gateway in targetRefs; with Namespaces, Services, Gateways and workloads in the input more can be said")
+	l.report(unplaced[0], "not-at-waypoint", "spec", "waypoints ignore policies without targetRefs, and the input "+
+		"does not show which proxies enforce "+strings.Join(names, ", ")+http,
+		"to enforce a policy at a waypoint, target the Service or Gateway in targetRefs; for a more precise check, "+
+			"add the Namespaces, Services, Gateways and workloads to the input")
 }
 
 // guardsWaypoint tells whether a policy by selector does what one behind a waypoint is for: it lets nobody in but waypoints.
@@ -165,9 +167,11 @@ func (l *linter) targets(p *policy, there map[string][]string) {
 		group, known := groups[o.Kind]
 		switch {
 		case !known:
-			l.report(p, "target-kind", field+".kind", fmt.Sprintf("%q is not a kind that a policy can target", o.Kind), "name a Service, a ServiceEntry or a Gateway; a Deployment or Pod is reached through its Service")
+			l.report(p, "target-kind", field+".kind", fmt.Sprintf("policies cannot target kind %q", o.Kind), "target a Service, "+
+				"ServiceEntry or Gateway; for a Deployment or Pod, target its Service")
 		case o.Group != group && (o.Kind != "Service" || o.Group != "core"):
-			l.report(p, "target-kind", field+".group", fmt.Sprintf("%s is of group %q, and %q is written: nothing is found", o.Kind, group, o.Group), fmt.Sprintf("write group: %q", group))
+			l.report(p, "target-kind", field+".group", fmt.Sprintf("%s belongs to group %q, not %q, so the reference "+
+				"matches nothing", o.Kind, group, o.Group), fmt.Sprintf("set group: %q", group))
 		default:
 			l.targetThere(p, o, field, there[o.Kind])
 		}
@@ -189,7 +193,7 @@ func (l *linter) there() map[string][]string {
 func (l *linter) targetThere(p *policy, o istio.Object, field string, there []string) {
 	if text, hint := l.missing("AuthorizationPolicy", p.Name, o, there); text != "" {
 		if l.elsewhere(o, there) {
-			l.reportAs(Info, p, "target-missing", field+".name", "As far as the input tells: "+text, hint)
+			l.reportAs(Info, p, "target-missing", field+".name", "The input may be incomplete: "+text, hint)
 		} else {
 			l.report(p, "target-missing", field+".name", text, hint)
 		}
@@ -218,16 +222,17 @@ func (l *linter) missing(kind, policy string, o istio.Object, there []string) (t
 	if more := len(there) - listed; more > 0 {
 		names = append(slices.Clone(names), fmt.Sprintf("%d more", more))
 	}
-	hint = "check its name; the input has " + strings.Join(names, ", ")
+	hint = "check the name; the input contains " + strings.Join(names, ", ")
 	for _, name := range there {
 		if strings.HasSuffix(name, "/"+o.Name) {
 			if kind == "AuthorizationPolicy" || l.mayMove(kind, policy, o) { // of policies package istio says it: target-other-namespace
 				return "", ""
 			}
-			hint = fmt.Sprintf("there is one in another namespace (%s): a policy targets only its own namespace, so put the policy there", name)
+			hint = fmt.Sprintf("it exists in another namespace (%s); a policy can only target its own namespace, so "+
+				"move the policy there", name)
 		}
 	}
-	return fmt.Sprintf("there is no %s %s/%s, so that the policy applies to nothing", o.Kind, o.Namespace, o.Name), hint
+	return fmt.Sprintf("%s %s/%s does not exist, so the policy applies to nothing", o.Kind, o.Namespace, o.Name), hint
 }
 
 // mayMove tells whether a policy and what it names may be in one namespace after all: an object that names none goes to whichever kubectl is told.
@@ -271,11 +276,12 @@ func (l *linter) portsOf(p *policy, s *istio.Service) {
 		each(t, func(v, field string, not bool) {
 			if _, err := strconv.Atoi(v); err == nil && !slices.Contains(there, v) {
 				x := at{p, v, field, not, nil}
-				text := fmt.Sprintf("%s %s/%s has no port %s (it has %s): a waypoint sees the port that clients dial, not the container's, %s", s.Kind, s.Namespace, s.Name, v, strings.Join(there, ", "), x.consequence())
+				text := fmt.Sprintf("%s %s/%s has no port %s (its ports are %s); a waypoint matches the Service "+
+					"port, not the container port, %s", s.Kind, s.Namespace, s.Name, v, strings.Join(there, ", "), x.consequence())
 				if dialled := l.dialled(s, v); dialled != "" {
 					x.instead(l, "port-not-of-service", text, dialled)
 				} else {
-					x.report(l, "port-not-of-service", text, "write the Service's port")
+					x.report(l, "port-not-of-service", text, "use the Service port")
 				}
 			}
 		})
@@ -329,12 +335,17 @@ func (l *linter) httpOnTCP(p *policy, s *istio.Service) {
 		if len(t.Values) == 0 {
 			field = t.NotField
 		}
-		on := fmt.Sprintf("port %s of %s %s/%s is not HTTP, where %s is not seen", strings.Join(tcp, " and "), s.Kind, s.Namespace, s.Name, t.Name)
+		on := fmt.Sprintf("port %s of %s %s/%s is not an HTTP port, so %s cannot be evaluated", strings.Join(tcp, " and "), s.Kind, s.Namespace, s.Name, t.Name)
 		if p.allows() {
-			l.report(p, "l7-on-tcp-port", field, on+": there the rule allows nothing, and a connection that no other policy allows is closed", "declare the port as HTTP (appProtocol: http) if it is, or allow the port in a rule of its own without HTTP attributes")
+			l.report(p, "l7-on-tcp-port", field, on+"; on that port the rule allows nothing, and connections are "+
+				"denied unless another policy allows them", "if the port serves HTTP, "+
+				"declare it (appProtocol: http); otherwise allow the port in a separate rule without HTTP attributes")
 		} else {
-			l.report(p, "l7-on-tcp-port", field, fmt.Sprintf("%s: there the rule holds without it, and %s", on, map[bool]string{true: "denies every connection", false: "matches every connection"}[p.denies() && len(a.Tests) == 1]),
-				"add ports: the HTTP ports of the Service, or declare the port as HTTP (appProtocol: http) if it is")
+			l.report(p, "l7-on-tcp-port", field, fmt.Sprintf("%s; on that port the rule is enforced without this "+
+				"condition and %s", on, map[bool]string{true: "denies every connection", false: "can match connections " +
+				"regardless of it"}[p.denies() && len(a.Tests) == 1]),
+				"limit the rule to the Service's HTTP ports with the ports field, or declare the port as HTTP "+
+					"(appProtocol: http) if it serves HTTP")
 		}
 		return
 	}
@@ -366,23 +377,28 @@ func (l *linter) addresses(p *policy) {
 			if said {
 				continue
 			}
-			what := "the rule matches nobody, and allows nothing"
+			what := "the rule matches no client and allows nothing"
 			if !p.allows() {
-				what = "the rule matches nobody, and everybody passes"
+				what = "the rule matches no client and has no effect"
 			}
 			if len(t.Values) == 0 {
-				what = "the exception never holds"
+				what = "the exception never applies"
 			}
-			l.report(p, "ip-at-waypoint", field, fmt.Sprintf("%s in a waypoint: Envoy sees its own internal connection there, not the client's address (istio/istio#46982), so that %s; gowaypoint compares the address of the pod that dials", t.Name, what),
-				"go by identity (principals, namespaces, serviceAccounts); for addresses write a policy with a selector, which ztunnel enforces")
+			l.report(p, "ip-at-waypoint", field, fmt.Sprintf("an Envoy waypoint compares %s with a proxy-internal "+
+				"address instead of the client's IP (istio/istio#46982), so %s; gowaypoint compares it with the "+
+				"client pod's IP", t.Name, what),
+				"match on identity (principals, namespaces or serviceAccounts); to match on IP addresses, use a "+
+					"policy with a selector, which ztunnel enforces")
 		case alternative.RemoteIP:
 			if source := field[:strings.LastIndexByte(field, '.')+1]; slices.ContainsFunc(l.tests(p), func(o alternative.Test) bool {
 				return len(o.Values) > 0 && (o.Field == source+"principals" || o.Field == source+"serviceAccounts")
 			}) {
 				continue // it is believed of these clients alone
 			}
-			l.report(p, "forwarded-address", field, fmt.Sprintf("%s is taken from X-Forwarded-For, which a client inside the mesh can send as it likes, unless a gateway that replaces it is the only way in", t.Name),
-				"use it together with the gateway's identity (principals) in the same source, or name in GOWAYPOINT_TRUSTED_GATEWAYS who is believed")
+			l.report(p, "forwarded-address", field, fmt.Sprintf("%s is read from X-Forwarded-For, which any client "+
+				"in the mesh can forge unless all traffic arrives through a gateway that overwrites the header", t.Name),
+				"also require the gateway's identity (principals) in the same source, or list the trusted gateways "+
+					"in GOWAYPOINT_TRUSTED_GATEWAYS")
 		}
 	}
 }
@@ -403,13 +419,16 @@ func (l *linter) custom(p *policy) {
 			}
 		}
 		if !ok {
-			fix := "MeshConfig.extensionProviders has no envoyExtAuthzHttp or envoyExtAuthzGrpc; add one of this name"
+			fix := "add an envoyExtAuthzHttp or envoyExtAuthzGrpc provider with this name to " +
+				"MeshConfig.extensionProviders"
 			if len(there) > 0 {
-				fix = "write one of " + strings.Join(there, ", ") + ", or add it to MeshConfig.extensionProviders"
+				fix = "use one of " + strings.Join(there, ", ") + ", or add the provider to " +
+					"MeshConfig.extensionProviders"
 			}
-			text := fmt.Sprintf("there is no external authorizer %q: whatever the rules match is denied", name)
+			text := fmt.Sprintf("external authorization provider %q is not defined, so all requests that match the "+
+				"rules are denied", name)
 			if len(l.set.Kustomized) > 0 || len(l.set.MeshConfig.GetExtensionProviders()) == 0 { // a patch may add it, or whoever installs the provider
-				l.reportAs(Info, p, "custom-provider", "spec.provider.name", "As far as the input tells: "+text, fix)
+				l.reportAs(Info, p, "custom-provider", "spec.provider.name", "The input may be incomplete: "+text, fix)
 			} else {
 				l.report(p, "custom-provider", "spec.provider.name", text, fix)
 			}
@@ -421,8 +440,9 @@ func (l *linter) custom(p *policy) {
 			if len(t.Values) == 0 {
 				field = t.NotField
 			}
-			l.report(p, "custom-field", field, fmt.Sprintf("%s is not supported with CUSTOM, which is decided before clients' identities and tokens are looked at", t.Name),
-				"match by operation, address or header, and let the provider look at the identity")
+			l.report(p, "custom-field", field, fmt.Sprintf("%s is not supported with action CUSTOM, which is "+
+				"evaluated before client identities and tokens", t.Name),
+				"match on the operation, IP address or a header, and let the provider check the identity")
 		}
 	}
 }
@@ -450,8 +470,10 @@ func (l *linter) customProviders() {
 				return o.Spec.GetProvider().GetName() != mine && (p.within(o) || o.within(p))
 			})
 			if i >= 0 {
-				l.report(p, "custom-providers", "spec.provider.name", fmt.Sprintf("%s hands requests of the same target to provider %q, and this one to %q: unless istiod is told to allow several, whatever either matches is denied", all[i].name(), all[i].Spec.GetProvider().GetName(), mine),
-					"let one provider decide for the target, or set PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS in istiod")
+				l.report(p, "custom-providers", "spec.provider.name", fmt.Sprintf("%s uses provider %q for the same "+
+					"target, but this policy uses %q; unless istiod is configured to allow multiple providers, "+
+					"requests that match either policy are denied", all[i].name(), all[i].Spec.GetProvider().GetName(), mine),
+					"use one provider per target, or set PILOT_ENABLE_MULTIPLE_CUSTOM_AUTHZ_PROVIDERS on istiod")
 			}
 		}
 	}
@@ -471,7 +493,8 @@ func (l *linter) foreignDomain(p *policy, e *istio.Enforcement) {
 		each(t, func(value, field string, _ bool) {
 			if rest, ok := strings.CutPrefix(value, "cluster.local/"); ok {
 				x := at{p, value, field, false, nil}
-				x.instead(l, "foreign-domain-at-ztunnel", fmt.Sprintf("%q: the mesh's trust domain is %s, and a ztunnel compares identities as they are written, so that this value matches nobody", value, domain), domain+"/"+rest)
+				x.instead(l, "foreign-domain-at-ztunnel", fmt.Sprintf("%q matches no client: the mesh's trust domain "+
+					"is %s, and ztunnel does not treat cluster.local as an alias for it", value, domain), domain+"/"+rest)
 			}
 		})
 	}
@@ -493,12 +516,14 @@ func (l *linter) invalid() {
 	for _, p := range l.policies {
 		if text, dry := p.Annotations[istio.DryRun]; dry {
 			if _, err := strconv.ParseBool(text); err != nil {
-				l.report(p, "dry-run-value", "metadata.annotations["+istio.DryRun+"]", fmt.Sprintf("%q is neither true nor false: istiod enforces the policy", text), `write "true" or "false", in quotes`)
+				l.report(p, "dry-run-value", "metadata.annotations["+istio.DryRun+"]", fmt.Sprintf("%q is not true or false, so "+
+					"istiod enforces the policy", text), `use "true" or "false", with the quotes`)
 			}
 		}
 		for _, name := range p.disabled {
 			if !slices.ContainsFunc(known, func(r Rule) bool { return r.ID == name }) {
-				l.report(p, "disable-value", "metadata.annotations["+DisableAnnotation+"]", fmt.Sprintf("there is no rule %q", name), "waypoint authz lint --rules lists them")
+				l.report(p, "disable-value", "metadata.annotations["+DisableAnnotation+"]", fmt.Sprintf("unknown lint rule %q", name), "run \"waypoint authz lint "+
+					"--rules\" to list the rules")
 			}
 		}
 		if p.failed {
@@ -525,7 +550,7 @@ func (l *linter) invalid() {
 			for text := range strings.SplitSeq(err.Error(), "\n") {
 				text = strings.TrimPrefix(text, "AuthorizationPolicy "+p.name()+": ")
 				field, _, _ := strings.Cut(text, ": ")
-				l.report(p, "invalid", "spec."+field, text, "istiod refuses the policy as it is; correct the field")
+				l.report(p, "invalid", "spec."+field, text, "istiod rejects this policy; correct the field")
 			}
 		}
 	}

@@ -85,12 +85,14 @@ func (l *linter) shadowed(pr prover, index, rule int, mine []*alternative.Altern
 		}
 	}
 	at := fmt.Sprintf("spec.rules[%d]", rule)
-	text := fmt.Sprintf("every request that rules[%d] matches, %s matches as well: the rule changes nothing", rule, by)
+	text := fmt.Sprintf("rules[%d] is redundant: every request that it matches is also matched by %s", rule, by)
 	if apart {
-		l.reportAs(Info, p, "shadowed-rule", at, ifBoth+text, "see whether both are applied to one cluster")
+		l.reportAs(Info, p, "shadowed-rule", at, ifBoth+text, "check whether both policies are applied to the same "+
+			"cluster")
 		return true
 	}
-	reported := l.report(p, "shadowed-rule", at, text, "narrow "+by+" if that matches more than it was meant to; else the rule is not needed")
+	reported := l.report(p, "shadowed-rule", at, text, "narrow "+by+" if it matches more than intended; otherwise "+
+		"remove this rule")
 	if !others { // without the rule, whoever takes away the other policy one day would lock people out
 		l.offer(reported, p, at)
 	}
@@ -124,8 +126,9 @@ func (l *linter) deniedBefore(pr prover, p *policy, rule int, mine []*alternativ
 		}
 		by = found
 	}
-	at, text := fmt.Sprintf("spec.rules[%d]", rule), fmt.Sprintf("DENY goes before ALLOW, and %s denies everything that rules[%d] allows", by, rule)
-	const hint = "narrow the DENY, for example by what it must not deny (notPrincipals, notPaths), or remove the rule"
+	at, text := fmt.Sprintf("spec.rules[%d]", rule), fmt.Sprintf("DENY takes precedence over ALLOW, and %s denies "+
+		"every request that rules[%d] allows", by, rule)
+	const hint = "narrow the DENY rule, for example with notPrincipals or notPaths, or remove this rule"
 	if apart {
 		l.reportAs(Info, p, "deny-covers-allow", at, ifBoth+text, hint)
 	} else {
@@ -194,8 +197,10 @@ func (l *linter) perhapsShadowed(pr prover, p *policy, rule int, gone func(*poli
 		return
 	}
 	if matters, matched := c.difference(p, rule, gone); !matters && matched > 0 {
-		l.report(p, "perhaps-shadowed", fmt.Sprintf("spec.rules[%d]", rule), fmt.Sprintf("of %d requests tried that the rule matches, other rules match every one: it may change nothing (a search, not a proof)", matched),
-			"see whether the rule is needed; waypoint authz diff with and without it shows what it does")
+		l.report(p, "perhaps-shadowed", fmt.Sprintf("spec.rules[%d]", rule), fmt.Sprintf("the rule may be redundant: "+
+			"all %d generated requests that it matches are also matched by other rules (this is a search, not a "+
+			"proof)", matched),
+			"check whether the rule is needed: run \"waypoint authz diff\" on the policies with and without it")
 	}
 }
 

@@ -16,7 +16,8 @@ func (l *linter) structure() {
 	for _, p := range l.policies {
 		rules := p.Spec.GetRules()
 		if len(rules) == 0 && !p.allows() {
-			l.report(p, "deny-without-rules", "spec", fmt.Sprintf("%s without rules matches nothing", p.action()), "write rules: [{}] to match every request")
+			l.report(p, "deny-without-rules", "spec", fmt.Sprintf("a %s policy without rules matches no requests", p.action()), "use rules: [{}] to match "+
+				"every request")
 		}
 		l.action(p)
 		l.dashes(p)
@@ -34,9 +35,13 @@ func (l *linter) structure() {
 func (l *linter) action(p *policy) {
 	switch {
 	case p.action() == securityv1beta1.AuthorizationPolicy_AUDIT:
-		l.report(p, "audit-alone", "spec.action", "AUDIT neither allows nor denies; it marks requests for the access log, and that needs an access log with a filter that reads the mark", "use the annotation istio.io/dry-run to try a policy out")
+		l.report(p, "audit-alone", "spec.action", "AUDIT does not allow or deny requests; it only marks them, which "+
+			"has no effect unless an access log filter reads the mark", "to try out a policy, use the "+
+			"istio.io/dry-run annotation")
 	case p.allows() && len(p.Spec.GetRules()) > 0 && p.saysDeny() && !p.Has("spec.action"):
-		l.report(p, "name-says-deny", "spec", "there is no action, so it is ALLOW: what the rules match is allowed, and everything else denied", "write action: DENY, or rename the policy")
+		l.report(p, "name-says-deny", "spec", "the name suggests a DENY policy, but action is not set and defaults "+
+			"to ALLOW: matching requests are allowed and all others are denied", "set action: DENY, or rename "+
+			"the policy")
 	}
 }
 
@@ -69,8 +74,9 @@ func (l *linter) dashes(p *policy) {
 			continue // whoever explains a rule by itself means one
 		}
 		l.report(p, "rules-or-trap", fmt.Sprintf("spec.rules[%d]", i+1),
-			fmt.Sprintf("rules are alternatives, and either of these is enough: rules[%d] %s; rules[%d] %s", i, p.alone(first), i+1, p.alone(second)),
-			fmt.Sprintf("if both have to hold, take away the dash before %s, so that it belongs to rules[%d]; if either is enough, write two policies", strings.Fields(second)[0], i))
+			fmt.Sprintf("a request only has to match one of these two rules: rules[%d] %s; rules[%d] %s", i, p.alone(first), i+1, p.alone(second)),
+			fmt.Sprintf("to require both, remove the dash before %q so that it becomes part of rules[%d]; if either "+
+				"one is enough, write two policies", strings.Fields(second)[0], i))
 	}
 }
 
@@ -109,19 +115,20 @@ func public(r *securityv1beta1.Rule) bool {
 func (p *policy) alone(parts string) string {
 	verb := map[bool]string{true: "allows", false: "denies"}[p.allows()]
 	if !p.allows() && !p.denies() {
-		verb = "is for"
+		verb = "matches"
 	}
 	switch parts {
 	case "from":
-		return "has only from and " + verb + " these clients whatever they ask for"
+		return "has only \"from\", so it " + verb + " every request from these clients"
 	case "to":
-		return "has only to and " + verb + " these operations whoever asks"
+		return "has only \"to\", so it " + verb + " these operations for every client"
 	case "when":
-		return "has only when and " + verb + " everything under these conditions"
+		return "has only \"when\", so it " + verb + " every request that meets these conditions"
 	case "from to":
-		return "has from and to and " + verb + " that under any condition"
+		return "has no \"when\", so it " + verb + " these requests unconditionally"
 	}
-	return "has only " + strings.ReplaceAll(parts, " ", " and ") + " and " + verb + " that from or to anything else"
+	return "has only " + strings.ReplaceAll(parts, " ", " and ") + ", so it " + verb + " matching requests regardless " +
+		"of the missing part"
 }
 
 // parts says which of from, to and when a rule has.
@@ -159,8 +166,9 @@ func (l *linter) onlyExceptions(p *policy, i int) {
 			}
 			names = append(names, name)
 		}
-		l.report(p, "only-exceptions", a.Tests[0].NotField, fmt.Sprintf("the rule says only what it does not allow (%s), and allows everything else to everybody else", strings.Join(names, ", ")),
-			"say what is allowed, or make it a DENY of what must not be")
+		l.report(p, "only-exceptions", a.Tests[0].NotField, fmt.Sprintf("the rule lists only exceptions (%s), so it "+
+			"allows all other requests from any client", strings.Join(names, ", ")),
+			"list the requests to allow, or use a DENY policy for the exceptions")
 		return
 	}
 }
@@ -180,7 +188,8 @@ func (l *linter) contradictions(p *policy) {
 	for i := range p.alternatives {
 		a := &p.alternatives[i]
 		if why, field := pr.contradiction(a); why != "" {
-			l.report(p, "matches-nothing", field, fmt.Sprintf("%s: %s, %s", a.Part(), why, p.consequence()), "remove one of the two, or the rule")
+			l.report(p, "matches-nothing", field, fmt.Sprintf("%s: %s, %s", a.Part(), why, p.consequence()), "remove one of the conflicting "+
+				"conditions, or the whole rule")
 		}
 	}
 }
@@ -270,12 +279,12 @@ func (l *linter) duplicates(p *policy, d alternative.Dimension, values []string,
 		if by == len(values) {
 			continue
 		}
-		text := fmt.Sprintf("%q is covered by %q", v, values[by])
+		text := fmt.Sprintf("%q is already covered by %q", v, values[by])
 		if v == values[by] {
-			text = fmt.Sprintf("%q stands here twice", v)
+			text = fmt.Sprintf("%q is listed twice", v)
 		}
 		at := fmt.Sprintf("%s[%d]", field, i)
-		l.offer(l.report(p, "duplicate-value", at, text, "see whether it is needed"), p, at)
+		l.offer(l.report(p, "duplicate-value", at, text, "check whether the value is needed"), p, at)
 	}
 }
 
@@ -305,8 +314,9 @@ func (l *linter) addUp() {
 					continue
 				}
 				said++
-				l.report(p, "allow-policies-add-up", "spec.rules[0]", fmt.Sprintf("policies are alternatives: this one %s, and %s %s", p.alone(mine), o.name(), p.alone(theirs)),
-					"put both into one rule if both have to hold")
+				l.report(p, "allow-policies-add-up", "spec.rules[0]", fmt.Sprintf("a request only has to match one "+
+					"ALLOW policy: this one %s; %s %s", p.alone(mine), o.name(), p.alone(theirs)),
+					"to require both, combine them in one rule")
 			}
 		}
 	}

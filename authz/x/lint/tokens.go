@@ -27,17 +27,18 @@ func (l *linter) tokens() {
 		if len(t.Values) == 0 {
 			field = t.NotField
 		}
-		what := "no request has a token then, and the rule never matches"
+		what := "no request has a verified token and the rule never matches"
 		if len(t.Values) == 0 {
-			what = "no request has a token then, and the rule takes every request for one without"
+			what = "the rule treats every request as having no token"
 		}
 		fix := "add a RequestAuthentication with the same targetRefs"
 		if n := len(l.set.Authentications); n > 0 {
-			fix = fmt.Sprintf("give one the same targetRefs as this policy; the input has %d for other targets", n)
+			fix = fmt.Sprintf("give a RequestAuthentication the same targetRefs as this policy; the input has %d, "+
+				"all for other targets", n)
 		}
-		text := fmt.Sprintf("%s needs a RequestAuthentication that reads tokens for the same target, and the input has none: %s", t.Name, what)
+		text := fmt.Sprintf("%s requires a RequestAuthentication for the same target, but the input has none, so %s", t.Name, what)
 		if len(l.set.Authentications) == 0 && l.set.Mesh.Partial { // they may live elsewhere, as the rest of the mesh does
-			l.reportAs(Info, p, "jwt-without-authentication", field, "As far as the input tells: "+text, fix)
+			l.reportAs(Info, p, "jwt-without-authentication", field, "The input may be incomplete: "+text, fix)
 		} else {
 			l.report(p, "jwt-without-authentication", field, text, fix)
 		}
@@ -76,8 +77,9 @@ func (l *linter) unenforced(ra *manifest.RequestAuthentication) bool {
 	e := l.enforced(&as)
 	labels := as.Spec.GetSelector().GetMatchLabels()
 	if l.ztunnelsAlone(&as, &e) {
-		l.reportOf(ra, "l7-at-ztunnel", "spec.selector", "its pods are in ambient mode, where a ztunnel reads no tokens and a waypoint looks at no selector: nobody verifies them",
-			"name the Service or its waypoint in targetRefs")
+		l.reportOf(ra, "l7-at-ztunnel", "spec.selector", "tokens are not verified: the selected pods are in ambient "+
+			"mode, where ztunnel cannot read tokens and waypoints ignore selectors",
+			"target the Service or its waypoint in targetRefs")
 		return true
 	}
 	for _, t := range e.Traps {
@@ -105,7 +107,7 @@ func (l *linter) refused(ra *manifest.RequestAuthentication) bool {
 	for text := range strings.SplitSeq(err.Error(), "\n") {
 		text = strings.TrimPrefix(text, "RequestAuthentication "+ra.Namespace+"/"+ra.Name+": ")
 		field, _, _ := strings.Cut(text, ": ")
-		l.reportOf(ra, "invalid", "spec."+field, text, "istiod refuses the object as it is; correct the field")
+		l.reportOf(ra, "invalid", "spec."+field, text, "istiod rejects this resource; correct the field")
 	}
 	return true
 }
@@ -172,7 +174,8 @@ func (l *linter) reachesOut(kind, namespace, name string, refs []istio.Object) b
 func (l *linter) notDemanded(ra *manifest.RequestAuthentication) {
 	rules := ra.Spec.GetJwtRules()
 	if len(rules) > 0 && !slices.ContainsFunc(rules, func(r *securityv1beta1.JWTRule) bool { return r.GetPresence() == securityv1beta1.JWTRule_REQUIRED }) {
-		l.reportOf(ra, "jwt-optional", "spec.jwtRules", "it refuses requests with a bad token and lets pass those without any, and no policy of the input demands a token",
+		l.reportOf(ra, "jwt-optional", "spec.jwtRules", "requests with an invalid token are rejected, but requests "+
+			"without a token are allowed because no policy in the input requires one",
 			`add an AuthorizationPolicy for the same target that allows requestPrincipals: ["*"], or denies notRequestPrincipals: ["*"]`)
 	}
 }

@@ -75,7 +75,7 @@ func (x at) report(l *linter, rule, text, hint string) bool {
 // instead reports a value, and offers others in its place.
 func (x at) instead(l *linter, rule, text string, values ...string) {
 	edit := Edit{x.field, values}
-	l.offer(x.report(l, rule, text, "perhaps "+strings.TrimPrefix(edit.String(), "write ")+" is meant"), x.p, x.field, values...)
+	l.offer(x.report(l, rule, text, "did you mean "+strings.TrimPrefix(edit.String(), "replace with ")+"?"), x.p, x.field, values...)
 }
 
 // consequence says what comes of a value that never matches.
@@ -85,11 +85,11 @@ func (x at) consequence() string {
 	}
 	switch {
 	case x.p.allows():
-		return "so that this value allows nothing"
+		return "so this value allows nothing"
 	case x.p.denies():
-		return "so that this value denies nothing"
+		return "so this value denies nothing"
 	}
-	return "so that this value has no effect"
+	return "so this value has no effect"
 }
 
 // middle reports a star that is not at an end. Only namespaces have wildcards within.
@@ -105,14 +105,14 @@ func (l *linter) middle(x at) bool {
 	}) {
 		return true // another value does what this one was to do, which duplicates says
 	}
-	text := fmt.Sprintf("%q: a star is a wildcard only as the first or as the last character; this one is compared as a star, %s", v, x.consequence())
+	text := fmt.Sprintf("%q: * is a wildcard only at the start or end of a value and is matched literally here, %s", v, x.consequence())
 	if both {
-		text = fmt.Sprintf("%q: only one star is a wildcard; the one at the end is compared as a star, %s", v, x.consequence())
+		text = fmt.Sprintf("%q: a value can have only one wildcard, and the trailing * is matched literally, %s", v, x.consequence())
 	}
 	if as := template(v); as != "" {
 		x.instead(l, "middle-wildcard", text, as)
 	} else {
-		x.report(l, "middle-wildcard", text, "list the values that are meant, or keep one star at one end")
+		x.report(l, "middle-wildcard", text, "list the intended values, or use a single * at the start or end")
 	}
 	return true
 }
@@ -144,16 +144,16 @@ var name = regexp.MustCompile(`^[a-z0-9*]([-a-z0-9.*]*[a-z0-9*])?$`)
 
 func (l *linter) principal(x at) {
 	v := x.v
-	never := fmt.Sprintf("%q is no principal that a client can have, %s", v, x.consequence())
-	form := "write <trust domain>/ns/<namespace>/sa/<service account>, such as cluster.local/ns/" + x.p.Namespace + "/sa/web"
+	never := fmt.Sprintf("%q is not a valid principal, %s", v, x.consequence())
+	form := "use <trust domain>/ns/<namespace>/sa/<service account>, for example cluster.local/ns/" + x.p.Namespace + "/sa/web"
 	parts := strings.Split(v, "/")
 	_, address := prefix(v)
 	switch {
 	case address:
-		x.report(l, "principal-form", fmt.Sprintf("%q is an address, and no client has such a principal, %s", v, x.consequence()), "put it under ipBlocks")
+		x.report(l, "principal-form", fmt.Sprintf("%q is an IP address, not a principal, %s", v, x.consequence()), "move it to ipBlocks")
 		return
 	case strings.HasPrefix(v, "spiffe://"):
-		x.instead(l, "principal-form", fmt.Sprintf("%q: Istio puts spiffe:// before the value itself, %s", v, x.consequence()), strings.TrimPrefix(v, "spiffe://"))
+		x.instead(l, "principal-form", fmt.Sprintf("%q must not start with spiffe:// because Istio adds that prefix, %s", v, x.consequence()), strings.TrimPrefix(v, "spiffe://"))
 		return
 	case v == "*":
 		return
@@ -169,11 +169,13 @@ func (l *linter) principal(x at) {
 	}
 	if strings.HasPrefix(v, "*") {
 		if !strings.HasPrefix(v, "*/") {
-			x.report(l, "wide-principal", fmt.Sprintf("%q also matches accounts whose name merely ends like this, such as %s", v, "x"+v[1:]),
-				"write the whole principal, or at least a whole part of it: */sa/<service account>")
+			x.report(l, "wide-principal", fmt.Sprintf("%q also matches other service accounts with the same suffix, "+
+				"such as %s", v, "x"+v[1:]),
+				"use the full principal, or at least a full segment: */sa/<service account>")
 		} else if strings.HasPrefix(v, "*/sa/") {
-			x.report(l, "wide-principal", fmt.Sprintf("%q matches the account of this name in every namespace: whoever may create a namespace may create one", v),
-				"write the namespace: cluster.local/ns/<namespace>"+v[1:])
+			x.report(l, "wide-principal", fmt.Sprintf("%q matches a service account with this name in any namespace, "+
+				"so anyone who can create a namespace can obtain a matching identity", v),
+				"include the namespace: cluster.local/ns/<namespace>"+v[1:])
 		}
 		return
 	}
@@ -182,7 +184,8 @@ func (l *linter) principal(x at) {
 		case strings.HasPrefix(v, "ns/"), strings.HasPrefix(v, "/"):
 			x.instead(l, "principal-form", never, l.set.TrustDomains()[0]+"/"+strings.TrimPrefix(v, "/"))
 		case len(parts) == 3 && parts[1] == "ns" && parts[2] != "*":
-			x.report(l, "wide-principal", fmt.Sprintf("%q also matches namespaces whose name merely begins like this", v), "if one namespace is meant, end its name with a slash: "+strings.TrimSuffix(v, "*")+"/*")
+			x.report(l, "wide-principal", fmt.Sprintf("%q also matches other namespaces with the same prefix", v), "to match a single namespace, "+
+				"end its name with a slash: "+strings.TrimSuffix(v, "*")+"/*")
 		default:
 			l.trustDomain(x, parts[0])
 		}
@@ -196,9 +199,10 @@ func (l *linter) principal(x at) {
 	case len(parts) == 5 && parts[0] == "" && parts[1] == "ns":
 		x.instead(l, "principal-form", never, "cluster.local"+v)
 	case len(parts) == 2 && name.MatchString(parts[0]) && name.MatchString(parts[1]):
-		x.report(l, "principal-form", never, fmt.Sprintf("put it under serviceAccounts, or write cluster.local/ns/%s/sa/%s", parts[0], parts[1]))
+		x.report(l, "principal-form", never, fmt.Sprintf("move it to serviceAccounts, or use cluster.local/ns/%s/sa/%s", parts[0], parts[1]))
 	case len(parts) == 1 && name.MatchString(v):
-		x.report(l, "principal-form", never, fmt.Sprintf("put it under serviceAccounts (or namespaces), or write cluster.local/ns/%s/sa/%s", x.p.Namespace, v))
+		x.report(l, "principal-form", never, fmt.Sprintf("move it to serviceAccounts or namespaces, or use "+
+			"cluster.local/ns/%s/sa/%s", x.p.Namespace, v))
 	default:
 		x.report(l, "principal-form", never, form)
 	}
@@ -213,13 +217,16 @@ func (l *linter) trustDomain(x at, domain string) {
 	}
 	if domain == "cluster.local" {
 		if strings.HasSuffix(v, "*") && strings.Count(v, "/") != 4 {
-			x.instead(l, "trust-domain", fmt.Sprintf("%q: cluster.local stands for the mesh's own trust domain (%s) only in a whole principal, not before a wildcard, %s", v, known[0], x.consequence()),
+			x.instead(l, "trust-domain", fmt.Sprintf("%q: cluster.local is an alias for the mesh's trust domain (%s) "+
+				"only in a full principal, not in a prefix, %s", v, known[0], x.consequence()),
 				known[0]+strings.TrimPrefix(v, domain))
 		}
 		return
 	}
-	x.report(l, "trust-domain", fmt.Sprintf("%q: the mesh's trust domains are %s, so that only a client of another mesh can match", v, strings.Join(known, ", ")),
-		"write cluster.local, which stands for the mesh's own, or add the trust domain to MeshConfig.trustDomainAliases if it was once the mesh's")
+	x.report(l, "trust-domain", fmt.Sprintf("%q is outside the mesh's trust domains (%s), so only clients from "+
+		"another mesh can match", v, strings.Join(known, ", ")),
+		"use cluster.local, which is an alias for the mesh's trust domain; if the mesh used this trust domain "+
+			"before, add it to MeshConfig.trustDomainAliases")
 }
 
 func (l *linter) namespace(x at) {
@@ -227,18 +234,20 @@ func (l *linter) namespace(x at) {
 	parts := strings.Split(v, "/")
 	switch {
 	case !name.MatchString(v):
-		text := fmt.Sprintf("%q is not the name of a namespace, %s", v, x.consequence())
+		text := fmt.Sprintf("%q is not a valid namespace name, %s", v, x.consequence())
 		switch {
 		case len(parts) == 2 && parts[0] == "ns":
 			x.instead(l, "name-form", text, parts[1])
 		case len(parts) == 5 && parts[1] == "ns":
-			x.report(l, "name-form", text, "put it under principals, or, if all accounts of the namespace are meant, write "+parts[2])
+			x.report(l, "name-form", text, "move it to principals, or, to match all service accounts in the "+
+				"namespace, use "+parts[2])
 		default:
-			x.report(l, "name-form", text, "write the namespace's name alone")
+			x.report(l, "name-form", text, "use only the namespace name")
 		}
 	case v != "*" && strings.Contains(v, "*"):
-		x.report(l, "wide-namespace", fmt.Sprintf("%q matches every namespace with such a name, also those that are created later", v),
-			"list the namespaces, unless only administrators may create such ones")
+		x.report(l, "wide-namespace", fmt.Sprintf("%q matches every namespace that fits the pattern, including ones "+
+			"created later", v),
+			"list the namespaces, unless only administrators can create them")
 	}
 }
 
@@ -248,11 +257,11 @@ func (l *linter) serviceAccount(x at) {
 	if len(parts) <= 2 && !strings.Contains(v, "*") && name.MatchString(parts[0]) && name.MatchString(parts[len(parts)-1]) {
 		return
 	}
-	hint := "write <service account> for one of namespace " + x.p.Namespace + ", or <namespace>/<service account>"
+	hint := "use <service account> for one in namespace " + x.p.Namespace + ", or <namespace>/<service account>"
 	if strings.Contains(v, "*") {
 		hint = "wildcards are not allowed here; use namespaces, or principals such as cluster.local/ns/<namespace>/*"
 	}
-	text := fmt.Sprintf("%q is not a service account", v)
+	text := fmt.Sprintf("%q is not a valid service account", v)
 	if parts = strings.Split(strings.TrimPrefix(v, "spiffe://"), "/"); len(parts) == 5 && parts[1] == "ns" && parts[3] == "sa" {
 		x.instead(l, "name-form", text, parts[2]+"/"+parts[4])
 	} else {
@@ -268,8 +277,9 @@ func (l *linter) requestPrincipal(x at) {
 	if strings.HasPrefix(v, "*") || strings.HasSuffix(v, "*") {
 		return // any issuer or any subject
 	}
-	x.report(l, "request-principal-form", fmt.Sprintf("%q has no slash: it matches only tokens of the issuer %q with an empty subject, %s", v, v, x.consequence()),
-		fmt.Sprintf("write <issuer>/<subject>, or %s/* if every subject of the issuer is meant", v))
+	x.report(l, "request-principal-form", fmt.Sprintf("%q has no slash and only matches tokens with issuer %q and an "+
+		"empty subject, %s", v, v, x.consequence()),
+		fmt.Sprintf("use <issuer>/<subject>, or %s/* to match every subject of the issuer", v))
 }
 
 // methods of RFC 9110, RFC 5789 and WebDAV, which nearly all traffic keeps to.
@@ -284,15 +294,18 @@ func (l *linter) method(x at) {
 	switch {
 	case l.middle(x), strings.Contains(v, "*") && !grpcName.MatchString(v):
 	case grpcName.MatchString(v):
-		x.report(l, "method-form", fmt.Sprintf("%q is the name of a gRPC method, and all gRPC calls are POST, %s", v, x.consequence()),
-			fmt.Sprintf("write paths: [%q]", "/"+strings.TrimPrefix(v, "/")))
+		x.report(l, "method-form", fmt.Sprintf("%q is a gRPC method name, but the HTTP method of every gRPC call is "+
+			"POST, %s", v, x.consequence()),
+			fmt.Sprintf("use paths: [%q]", "/"+strings.TrimPrefix(v, "/")))
 	case strings.ContainsAny(v, " ,|/"):
-		x.report(l, "method-form", fmt.Sprintf("%q is compared as one method, %s", v, x.consequence()), "write each method as a value of its own")
+		x.report(l, "method-form", fmt.Sprintf("%q is treated as a single method, %s", v, x.consequence()), "list each method as a "+
+			"separate value")
 	case v != upper:
-		l.offer(l.reportAs(Warning, x.p, "method-form", x.field, fmt.Sprintf("%q: before Istio 1.29.9, 1.30.6 and 1.31.2 methods are compared with their case, and clients send %s, %s", v, upper,
-			x.consequence()), "write "+upper), x.p, x.field, upper)
+		l.offer(l.reportAs(Warning, x.p, "method-form", x.field, fmt.Sprintf("%q: methods are case-sensitive before "+
+			"Istio 1.29.9, 1.30.6 and 1.31.2, and clients send %s, %s", v, upper,
+			x.consequence()), "replace with "+upper), x.p, x.field, upper)
 	case !strings.Contains(methods, " "+v+" "):
-		l.reportAs(Warning, x.p, "method-form", x.field, fmt.Sprintf("%q is not a method that HTTP registers", v), "check its spelling")
+		l.reportAs(Warning, x.p, "method-form", x.field, fmt.Sprintf("%q is not a standard HTTP method", v), "check the spelling")
 	}
 }
 
@@ -301,11 +314,13 @@ func (l *linter) port(x at) {
 	n, err := strconv.ParseUint(v, 10, 16)
 	switch {
 	case err != nil && strings.ContainsAny(v, "-,:"):
-		x.report(l, "port-form", fmt.Sprintf("%q: ports are single numbers", v), "list each port")
+		x.report(l, "port-form", fmt.Sprintf("invalid port %q: ranges and lists are not supported", v), "list each port as a separate value")
 	case err != nil:
-		x.report(l, "port-form", fmt.Sprintf("%q is not a port number; the names of a Service's ports are not known here", v), "write the number that clients dial, in quotes")
+		x.report(l, "port-form", fmt.Sprintf("%q is not a port number; port names are not supported", v), "use the port number that "+
+			"clients connect to, in quotes")
 	case n == 0:
-		x.report(l, "port-form", "port 0 is never dialled, "+x.consequence(), "write the number that clients dial")
+		x.report(l, "port-form", "clients never connect to port 0, "+x.consequence(), "use the port number that clients "+
+			"connect to")
 	}
 }
 
@@ -322,7 +337,8 @@ func (l *linter) ranges(p *policy, d alternative.Dimension, values []string, fie
 		}
 		if prefix.Masked() != prefix {
 			x := at{p, v, fmt.Sprintf("%s[%d]", field, i), false, nil}
-			x.instead(l, "range-form", fmt.Sprintf("%q has bits set behind the first %d, which are not compared: it means %s, and not the address %s alone", v, prefix.Bits(), prefix.Masked(), prefix.Addr()),
+			x.instead(l, "range-form", fmt.Sprintf("%q has host bits set beyond the /%d prefix, so it matches all of "+
+				"%s, not only the address %s", v, prefix.Bits(), prefix.Masked(), prefix.Addr()),
 				prefix.Masked().String())
 		}
 		if prefix.Bits() == 0 {
@@ -335,6 +351,7 @@ func (l *linter) ranges(p *policy, d alternative.Dimension, values []string, fie
 	}
 	if (all4 >= 0) != (all6 >= 0) {
 		other := map[bool]string{true: "::/0", false: "0.0.0.0/0"}[all4 >= 0]
-		l.report(p, "all-addresses", fmt.Sprintf("%s[%d]", field, max(all4, all6)), "this is every address of one family only", "add "+other+" if every address is meant")
+		l.report(p, "all-addresses", fmt.Sprintf("%s[%d]", field, max(all4, all6)), "this range covers only one IP "+
+			"family (IPv4 or IPv6)", "add "+other+" to match every address")
 	}
 }

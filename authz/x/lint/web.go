@@ -25,39 +25,45 @@ func (l *linter) path(x at) {
 	case strings.Contains(v, "{*}") || strings.Contains(v, "{**}"):
 		return
 	case expression.MatchString(v):
-		text := fmt.Sprintf("%q is compared character by character, not as a regular expression, %s", v, x.consequence())
+		text := fmt.Sprintf("%q is matched literally, not as a regular expression, %s", v, x.consequence())
 		if as, same := plain(v); same {
 			x.instead(l, "path-regex", text, as...)
 		} else if as != nil {
-			x.report(l, "path-regex", text, "the nearest is "+strings.Join(as, " and ")+", which does not match the same paths: {*} is any one segment")
+			x.report(l, "path-regex", text, "the closest equivalent is "+strings.Join(as, " and ")+", but it does not match "+
+				"exactly the same paths: {*} matches any single segment")
 		} else {
-			x.report(l, "path-regex", text, "write a prefix (/api/*), a suffix (*.html) or a template (/api/{*}/items, /api/{**})")
+			x.report(l, "path-regex", text, "use a prefix (/api/*), a suffix (*.html) or a template (/api/{*}/items, "+
+				"/api/{**})")
 		}
 		return
 	case strings.ContainsAny(v, "{}") || strings.Contains(v, "/:") && variable.MatchString(v):
-		x.instead(l, "path-form", fmt.Sprintf("%q: of templates there are only {*} for one segment and {**} for the rest, %s", v, x.consequence()), variable.ReplaceAllString(v, "/{*}"))
+		x.instead(l, "path-form", fmt.Sprintf("%q: path templates support only {*} (one segment) and {**} (any "+
+			"number of segments), %s", v, x.consequence()), variable.ReplaceAllString(v, "/{*}"))
 		return
 	case strings.Contains(v, "://"):
-		x.report(l, "path-form", fmt.Sprintf("%q is a whole URL; a path begins after the host, %s", v, x.consequence()), "put the host under hosts, and write the path from its first slash on")
+		x.report(l, "path-form", fmt.Sprintf("%q is a full URL, not a path, %s", v, x.consequence()), "move the host to hosts, and "+
+			"keep only the path here")
 		return
 	case strings.ContainsAny(v, "?"):
-		x.report(l, "path-form", fmt.Sprintf("%q has a query, which is cut off before paths are compared, %s", v, x.consequence()),
-			fmt.Sprintf("policies cannot ask for a query: %s is that path with any query, and with none", v[:strings.IndexByte(v, '?')]))
+		x.report(l, "path-form", fmt.Sprintf("%q includes a query string, but paths are matched without it, %s", v, x.consequence()),
+			fmt.Sprintf("policies cannot match on the query string; %s matches this path with or without one", v[:strings.IndexByte(v, '?')]))
 		return
 	case strings.Contains(v, "#"):
-		x.instead(l, "path-form", fmt.Sprintf("%q has a fragment, which clients do not send, %s", v, x.consequence()), v[:strings.IndexByte(v, '#')])
+		x.instead(l, "path-form", fmt.Sprintf("%q includes a fragment, which clients do not send, %s", v, x.consequence()), v[:strings.IndexByte(v, '#')])
 		return
 	case l.middle(x):
 		return
 	case !strings.HasPrefix(v, "/") && !strings.HasPrefix(v, "*"):
-		x.instead(l, "path-form", fmt.Sprintf("%q does not begin with a slash, and every path does, %s", v, x.consequence()), "/"+v)
+		x.instead(l, "path-form", fmt.Sprintf("%q does not start with a slash, %s", v, x.consequence()), "/"+v)
 		return
 	}
 	if l.normal(x) {
 		return
 	}
 	if base := strings.TrimSuffix(v, "*"); base != v && !x.not && x.p.allows() && len(base) > 1 && base[0] == '/' && !strings.ContainsAny(base[len(base)-1:], "/=-_.") {
-		x.report(l, "path-prefix", fmt.Sprintf("%q also allows paths such as %sx: the prefix does not end at a slash", v, base), fmt.Sprintf("if only %s and what is below it is meant, write %s and %s/*", base, base, base))
+		x.report(l, "path-prefix", fmt.Sprintf("%q also allows paths such as %sx because the prefix does not end "+
+			"with a slash", v, base), fmt.Sprintf("to match only %s and the "+
+			"paths below it, use %s and %s/*", base, base, base))
 	}
 }
 
@@ -115,7 +121,8 @@ func (l *linter) normal(x at) bool {
 	if ok && normal == literal {
 		return false
 	}
-	x.instead(l, "path-not-normal", fmt.Sprintf("%q: requests are normalised before they are compared (%s), and none has this path then, %s", x.v, l.set.PathNormalization(), x.consequence()),
+	x.instead(l, "path-not-normal", fmt.Sprintf("%q never matches because request paths are normalized (%s) before "+
+		"policies are evaluated, %s", x.v, l.set.PathNormalization(), x.consequence()),
 		strings.Replace(x.v, literal, normal, 1)) // with its wildcards
 	return true
 }
@@ -124,10 +131,11 @@ func (l *linter) host(x at) {
 	v := x.v
 	switch {
 	case strings.Contains(v, "://"), strings.Contains(v, "/"):
-		x.report(l, "host-form", fmt.Sprintf("%q is no host; clients name only the host and the port, %s", v, x.consequence()), "write the host alone, and put the path under paths")
+		x.report(l, "host-form", fmt.Sprintf("%q is not a valid host: it must not include a scheme or path, %s", v, x.consequence()), "keep only the host here, and "+
+			"move the path to paths")
 	case l.middle(x):
 	case len(v) > 1 && v[0] == '*' && v[1] != '.' && v[1] != ':' && v[1] != '-':
-		x.instead(l, "wide-host", fmt.Sprintf("%q also matches hosts of other domains, such as evil%s", v, v[1:]), v[1:], "*."+v[1:])
+		x.instead(l, "wide-host", fmt.Sprintf("%q also matches hosts in other domains, such as evil%s", v, v[1:]), v[1:], "*."+v[1:])
 	}
 }
 
@@ -141,8 +149,9 @@ func (l *linter) lists(p *policy, t alternative.Test) {
 		l.bypass(p, t)
 	case alternative.Head:
 		if p.denies() && len(t.Values) > 0 {
-			l.report(p, "header-bypass", t.Field, fmt.Sprintf("the client chooses the header %s: it passes by leaving it out, or by a list such as %q in one line", t.Dimension.Name, t.Values[0]+",x"),
-				"make it an ALLOW of the good values, unless a gateway in front sets the header")
+			l.report(p, "header-bypass", t.Field, fmt.Sprintf("the client controls the header %s and can bypass the "+
+				"rule by omitting it or by sending a list such as %q", t.Dimension.Name, t.Values[0]+",x"),
+				"use an ALLOW policy for the permitted values, unless a gateway always sets this header")
 		}
 	}
 	l.headerName(p, t)
@@ -181,21 +190,22 @@ func (l *linter) hostPorts(p *policy, hosts []string, field string, not bool) {
 	if labels := p.Spec.GetSelector().GetMatchLabels(); p.allows() && !not && (p.ofGateway() || l.set.IsGateway(p.Namespace, labels)) {
 		severity = Info // its clients dial the usual ports, and nobody passes by it
 	}
-	text := "clients that dial another port than the usual one (80, with TLS 443) send it with the host, such as %s:8080, and that matches none of %s: "
+	text := "on ports other than 80 and 443, clients send a host such as %s:8080, which does not match %s, so "
 	switch {
 	case p.allows() && !not:
-		text += "they are refused"
+		text += "their requests are denied"
 	case p.denies() && !not:
-		text += "they pass by this DENY, and so does anybody who adds a port"
+		text += "they bypass this DENY rule, as does any client that adds a port"
 	default:
-		text += "the exception does not hold for them"
+		text += "the exception does not apply to them"
 		if p.allows() {
-			text += ", and anybody may pass by it with a port"
+			text += ", and any client can bypass it by adding a port"
 		}
 	}
 	text = fmt.Sprintf(text, strings.TrimLeft(bare[0], "*."), quoted(bare))
 	if i := slices.IndexFunc(bare, func(h string) bool { return strings.Contains(h, "*") }); i >= 0 { // a pattern has one star
-		l.reportAs(severity, p, "host-port", field, text, fmt.Sprintf("add each host with the ports that are dialled, such as %q", bare[i]+":8080"))
+		l.reportAs(severity, p, "host-port", field, text, fmt.Sprintf("also list each host with the ports that "+
+			"clients use, such as %q", bare[i]+":8080"))
 		return
 	}
 	var with []string
@@ -217,12 +227,12 @@ func spellings(p string) []spelling {
 		flipped = strings.ToLower(last)
 	}
 	out := []spelling{
-		{p + "/", "a slash at the end"}, {head + "/" + last, "a doubled slash"}, {head + "%2f" + last, "an escaped slash"},
-		{head + "x/..%2f" + last, "an escaped slash after dots"}, {head + ";/" + last, "a parameter"}, {p + ";x", "a parameter at the end"},
-		{head + flipped, "another case"},
+		{p + "/", "trailing slash"}, {head + "/" + last, "double slash"}, {head + "%2f" + last, "encoded slash"},
+		{head + "x/..%2f" + last, "dot segment with an encoded slash"}, {head + ";/" + last, "path parameter"}, {p + ";x", "trailing path parameter"},
+		{head + flipped, "different case"},
 	}
 	if last != "" {
-		out = append(out, spelling{fmt.Sprintf("%s%%25%02X%s", head, last[0], last[1:]), "a character escaped twice"})
+		out = append(out, spelling{fmt.Sprintf("%s%%25%02X%s", head, last[0], last[1:]), "double-encoded character"})
 	}
 	return out
 }
@@ -271,18 +281,20 @@ func (l *linter) bypass(p *policy, t alternative.Test) {
 		return
 	}
 	severity := l.severity["path-bypass"]
-	fix := "turn it round: ALLOW the paths that are meant, which an odd spelling does not match"
+	fix := "use an ALLOW policy for the intended paths instead, so that unusual spellings are denied"
 	if p.allows() {
-		fix = "name the paths that are allowed in place of the exception"
+		fix = "list the allowed paths instead of the exceptions"
 	}
 	if !l.paths.UnescapeSlashes {
-		fix += "; or set MeshConfig.pathNormalization.normalization to DECODE_AND_MERGE_SLASHES and see that the server reads paths strictly"
+		fix += ", or set MeshConfig.pathNormalization.normalization to DECODE_AND_MERGE_SLASHES and make sure that " +
+			"the backend parses paths strictly"
 	} else {
 		severity = Info // what is left depends on the server
 	}
-	text := "a server may take these for the same path, and they pass by the DENY: "
+	text := "these requests bypass the DENY rule, although a backend may treat them as the same path: "
 	if p.allows() {
-		text = "a server may take these for the same path, and they are allowed in spite of the exception: "
+		text = "these requests are allowed despite the exception, although a backend may treat them as the excluded " +
+			"path: "
 	}
 	if severity != "" {
 		l.reportAs(severity, p, "path-bypass", field, text+strings.Join(examples, ", "), fix)
@@ -320,11 +332,13 @@ func (l *linter) headerName(p *policy, t alternative.Test) {
 	switch lower := strings.ToLower(header); {
 	case fields[lower] != "":
 		why := map[string]string{
-			":method": "it is not a header", ":path": "it is not a header, and is compared with its query",
-			":authority": "it is not a header, and is compared with its case", "host": "hosts are compared without regard to case, headers are not",
+			":method": "this is a pseudo-header", ":path": "this is a pseudo-header, and its value includes the query string",
+			":authority": "this is a pseudo-header, and it is matched case-sensitively", "host": "header values are matched " +
+				"case-sensitively, but hostnames are case-insensitive",
 		}[lower]
 		l.report(p, "header-name", at, fmt.Sprintf("request.headers[%s]: %s", header, why), "use to.operation."+fields[lower])
 	case !token.MatchString(header):
-		l.report(p, "header-name", at, fmt.Sprintf("%q is not the name of a header, %s", header, p.consequence()), "write the name alone: request.headers[x-name]")
+		l.report(p, "header-name", at, fmt.Sprintf("%q is not a valid header name, %s", header, p.consequence()), "use only the name, as in "+
+			"request.headers[x-name]")
 	}
 }

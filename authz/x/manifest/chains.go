@@ -58,7 +58,8 @@ func (c *Chain) Enforces() bool {
 // Compile makes of the chain's RBAC filters what a request can be decided with. An error names the filter.
 func (c *Chain) Compile() (authz.Chain, error) {
 	if c.PerRoute {
-		return nil, fmt.Errorf("%s: chain %s: a route has RBAC of its own (RBACPerRoute), which is not evaluated here", c.Where, c)
+		return nil, fmt.Errorf("%s: chain %s: per-route RBAC configuration (RBACPerRoute) is not supported by this "+
+			"command", c.Where, c)
 	}
 	var out authz.Chain
 	for i := range c.Filters {

@@ -14,7 +14,7 @@ func toUTF8(data []byte) ([]byte, error) {
 	var order binary.ByteOrder
 	switch {
 	case bytes.HasPrefix(data, []byte("\xff\xfe\x00\x00")), bytes.HasPrefix(data, []byte("\x00\x00")):
-		return nil, errors.New("is not UTF-8: save it in that encoding")
+		return nil, errors.New("unsupported text encoding: save the file as UTF-8")
 	case bytes.HasPrefix(data, []byte("\xff\xfe")), len(data) >= 4 && data[1] == 0 && data[3] == 0: // without a mark: what is ASCII has every other byte 0
 		order = binary.LittleEndian
 	case bytes.HasPrefix(data, []byte("\xfe\xff")), len(data) >= 4 && data[0] == 0 && data[2] == 0:
@@ -29,7 +29,7 @@ func toUTF8(data []byte) ([]byte, error) {
 	}
 	data = bytes.TrimPrefix(data, []byte("\ufeff"))
 	if !utf8.Valid(data) {
-		return nil, errors.New("is not UTF-8: save it in that encoding")
+		return nil, errors.New("unsupported text encoding: save the file as UTF-8")
 	}
 	return withLineFeeds(data), nil
 }

@@ -35,11 +35,14 @@ func TestEncodings(t *testing.T) {
 func TestPasted(t *testing.T) {
 	const policy = "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: a, namespace: shop}\nspec:\n  action: DENY\n  rules: [{}]\n"
 	for _, c := range []struct{ text, want string }{
-		{strings.Replace(policy, "  action", "\taction", 1), "p.yaml:5: document 1: not YAML: the line begins with a tab"},
-		{strings.Replace(policy, "kind: ", "kind:\u00a0", 1), "p.yaml:2: document 1: not YAML: the line has a no-break space"},
-		{strings.Replace(policy, "  action", "\u00a0\u00a0action", 1), "p.yaml:5: document 1: not YAML: the line has a no-break space"},
-		{"```yaml\n" + policy + "```\n", "p.yaml:1: document 1: not YAML: the line is a fence of Markdown"},
-		{"# note:\u00a0see ``` there\n" + strings.Replace(policy, "[{}]", "[{}", 1), "p.yaml:6: document 1: not YAML: did not find expected"}, // neither is the cause
+		{strings.Replace(policy, "  action", "\taction", 1), "p.yaml:5: document 1: invalid YAML: the line is " +
+			"indented with a tab"},
+		{strings.Replace(policy, "kind: ", "kind:\u00a0", 1), "p.yaml:2: document 1: invalid YAML: the line contains " +
+			"a no-break space"},
+		{strings.Replace(policy, "  action", "\u00a0\u00a0action", 1), "p.yaml:5: document 1: invalid YAML: the line " +
+			"contains a no-break space"},
+		{"```yaml\n" + policy + "```\n", "p.yaml:1: document 1: invalid YAML: the line is a Markdown code fence"},
+		{"# note:\u00a0see ``` there\n" + strings.Replace(policy, "[{}]", "[{}", 1), "p.yaml:6: document 1: invalid YAML: did not find expected"}, // neither is the cause
 	} {
 		if _, err := Read([]Source{{Name: "p.yaml", Data: []byte(c.text)}}, Options{}); err == nil || !strings.HasPrefix(err.Error(), c.want) {
 			t.Errorf("%q:\n%v, want %s", c.text, err, c.want)

@@ -76,7 +76,7 @@ func TestPaths(t *testing.T) {
 	if !errors.As(err, &all) || len(all) != 4 {
 		t.Fatalf("got %v", err)
 	}
-	for i, want := range []string{"bad.json:3: document 1: not JSON", "empty: no manifests there", "none.yaml: no such file", "standard input: broken pipe"} {
+	for i, want := range []string{"bad.json:3: document 1: invalid JSON", "empty: no manifests found", "none.yaml: no such file", "standard input: broken pipe"} {
 		if !strings.Contains(all[i].Error(), want) {
 			t.Errorf("%d: %s, want %s", i, all[i], want)
 		}
@@ -93,21 +93,21 @@ func TestAliases(t *testing.T) {
 		bomb += string(c) + ": &" + string(c) + " [" + strings.TrimSuffix(strings.Repeat("*"+string(c-1)+", ", 10), ", ") + "]\n"
 	}
 	for text, want := range map[string]string{
-		bomb:                              "too large",
-		"a: &a {b: *a}\n":                 "*a stands inside of what it refers to",
-		"a: !!binary aGVsbG8=\n":          "values tagged !!binary are not understood",
-		"{yes: 1}\n":                      "key yes is a boolean",
-		"? [a]\n: b\n":                    "a key has to be a string",
-		"a: .inf\n":                       ".inf is no number in JSON",
-		"a: &x 1\n<<: *x\n":               "wants an object to merge",
-		"a: b\na: c\n":                    `key "a" stands twice`,
-		"- a\n":                           "a list; a manifest is an object",
-		"just text\n":                     "a string; a manifest is an object",
-		"a: b\n":                          "neither a Kubernetes object",
-		"\tx: y\n":                        "not YAML",
-		"kind: List\nitems: [1]\n":        "a number (1) where an object belongs",
-		"kind: List\nitems: x\n":          `a string ("x") where a list belongs`,
-		"[{\"kind\": 1}, {\"a\": 1}] x\n": "not YAML",
+		bomb:                              "aliases expand to more than",
+		"a: &a {b: *a}\n":                 "*a refers to itself",
+		"a: !!binary aGVsbG8=\n":          "unsupported YAML tag !!binary",
+		"{yes: 1}\n":                      "the key yes as a boolean",
+		"? [a]\n: b\n":                    "keys must be strings",
+		"a: .inf\n":                       ".inf cannot be represented as a JSON number",
+		"a: &x 1\n<<: *x\n":               "merge key << requires an object",
+		"a: b\na: c\n":                    `duplicate key "a"`,
+		"- a\n":                           "a list is not a manifest",
+		"just text\n":                     "a string is not a manifest",
+		"a: b\n":                          "unrecognized document",
+		"\tx: y\n":                        "invalid YAML",
+		"kind: List\nitems: [1]\n":        "expected an object, got a number (1)",
+		"kind: List\nitems: x\n":          `expected a list, got a string ("x")`,
+		"[{\"kind\": 1}, {\"a\": 1}] x\n": "invalid YAML",
 	} {
 		_, err := Read([]Source{{Name: "x.yaml", Data: []byte(text)}}, Options{})
 		if err == nil || !strings.Contains(err.Error(), want) {
@@ -195,7 +195,7 @@ func TestRepository(t *testing.T) {
 	if len(set.Policies) != 1 || len(set.Mesh.Workloads) != 2 || len(set.Twice) != 1 || set.LeftOut != 6 || strings.Join(set.Excluded, " ") != "old" {
 		t.Errorf("%d policies, %d workloads, twice %v, left out %d, excluded %v", len(set.Policies), len(set.Mesh.Workloads), set.Twice, set.LeftOut, set.Excluded)
 	}
-	if _, err := Load([]string{dir}, Options{}); err == nil || !strings.Contains(err.Error(), "defined twice, and not alike") {
+	if _, err := Load([]string{dir}, Options{}); err == nil || !strings.Contains(err.Error(), "conflicts with the definition at") {
 		t.Errorf("with another version of the policy: %v", err)
 	}
 }
@@ -239,7 +239,7 @@ func TestKustomizationIsBuilt(t *testing.T) {
 // Who asks for a Service that names no namespace learns how to say where it is applied.
 func TestServiceWithoutNamespace(t *testing.T) {
 	sources := []Source{{Name: "in.yaml", Data: []byte("apiVersion: v1\nkind: Service\nmetadata: {name: cart}\n---\napiVersion: v1\nkind: Service\nmetadata: {name: other, namespace: shop}\n")}}
-	for namespace, want := range map[string]string{"": "-n shop says that such objects are applied there", "shop": ""} {
+	for namespace, want := range map[string]string{"": "use -n shop to set the default namespace", "shop": ""} {
 		set, err := Read(sources, Options{Namespace: namespace})
 		if err != nil {
 			t.Fatal(err)
@@ -257,14 +257,15 @@ func TestKustomizationOfOthers(t *testing.T) {
 		"base/kustomization.yaml": "resources: [cart.yaml]\nlabels: [{pairs: {a: b}}]\n",
 		"base/cart.yaml":          "apiVersion: v1\nkind: Service\nmetadata: {name: cart}\n---\napiVersion: v1\nkind: Service\nmetadata: {name: other, namespace: shop}\n",
 	})
-	if _, err := Load([]string{filepath.Join(dir, "env")}, Options{}); err == nil || !strings.Contains(err.Error(), "takes all of its resources from elsewhere") {
+	if _, err := Load([]string{filepath.Join(dir, "env")}, Options{}); err == nil || !strings.Contains(err.Error(), "has only external resources") {
 		t.Errorf("got %v", err)
 	}
 	set, err := Load([]string{dir}, Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := set.Choose(Choice{For: "Service/shop/cart"}); err == nil || !strings.Contains(err.Error(), "Service/default/cart, which a kustomization may put there") {
+	if _, err := set.Choose(Choice{For: "Service/shop/cart"}); err == nil || !strings.Contains(err.Error(), "Service/default/cart is, and "+
+		"a kustomization may change its namespace") {
 		t.Errorf("got %v", err)
 	}
 }

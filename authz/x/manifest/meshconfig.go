@@ -40,7 +40,7 @@ func isMeshConfigMap(name string) bool { return name == "istio" || strings.HasPr
 func (r *reader) configMap(o *object) {
 	mesh := o.node.get("data").get("mesh")
 	if !isMeshConfigMap(o.Metadata.Name) || mesh == nil || mesh.kind != isText {
-		r.ignore(o.at, o.String(), "has no MeshConfig")
+		r.ignore(o.at, o.String(), "does not contain a MeshConfig")
 		return
 	}
 	first := mesh.line
@@ -88,7 +88,7 @@ func (r *reader) meshConfig(p *problems, path string, n *node, at Place) {
 	p.message(path, n, config, true)
 	if r.set.MeshConfig != nil {
 		if !sameMesh(r.set.MeshConfig, config) {
-			p.at(path, "a second MeshConfig, which says something else; the first is at %s: %s", r.meshFrom, whichIsApplied)
+			p.at(path, "conflicts with the MeshConfig at %s; %s", r.meshFrom, whichIsApplied)
 			p.list[len(p.list)-1].other = r.meshFrom.File
 		}
 		return
@@ -146,5 +146,6 @@ func Normalization(mode string) (pathnorm.Options, error) {
 	case "DECODE_AND_MERGE_SLASHES":
 		return pathnorm.DecodeAndMergeSlashes, nil
 	}
-	return pathnorm.Options{}, fmt.Errorf("path normalisation %q is none of NONE, BASE, MERGE_SLASHES, DECODE_AND_MERGE_SLASHES", mode)
+	return pathnorm.Options{}, fmt.Errorf("invalid path normalization %q: must be NONE, BASE, MERGE_SLASHES or "+
+		"DECODE_AND_MERGE_SLASHES", mode)
 }

@@ -101,7 +101,7 @@ func (p *problems) checkValue(path string, n *node, f protoreflect.FieldDescript
 		for i := range values.Len() {
 			known = append(known, string(values.Get(i).Name()))
 		}
-		p.at(path, "%q is none of %s", n.text, strings.Join(known, ", "))
+		p.at(path, "invalid value %q: must be one of %s", n.text, strings.Join(known, ", "))
 	}
 }
 

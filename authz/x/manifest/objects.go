@@ -123,7 +123,7 @@ func (r *reader) object(at Place, n *node, kind, version string) {
 	}
 	h.read(r, o)                                                                // also when there are problems already, to find all of them
 	if len(o.list) > 0 && slices.Contains([]string{"CronJob", "Job"}, o.Kind) { // who sends nothing but requests is of no matter to policy
-		r.leaveOut(at, o.String(), "has a mistake: "+o.list[0].Problem)
+		r.leaveOut(at, o.String(), "is invalid: "+o.list[0].Problem)
 		return
 	}
 	r.take(at, o.String(), &o.problems)
@@ -146,7 +146,7 @@ func (o *object) unfilled(path string, n *node) {
 		return // as nearly all are, of which no path is needed
 	}
 	if n.kind == isText && placeholder.MatchString(n.text) {
-		o.problems.at(path, "%s is a placeholder; read the file as it is when that is filled in", placeholder.FindString(n.text))
+		o.problems.at(path, "%s is an unresolved placeholder; pass the rendered file instead", placeholder.FindString(n.text))
 	}
 	for i := range n.members {
 		o.unfilled(path+"."+n.members[i].name, n.members[i].value)
@@ -181,27 +181,28 @@ func (r *reader) handlerOf(o *object) (handler, bool) {
 	ofOthers := group != "" && !strings.Contains(group, "istio") && Nearest(group, []string{"security.istio.io"}) == "" // as Linkerd's policy.linkerd.io
 	switch {
 	case len(r.options.Only) > 0 && !slices.Contains(r.options.Only, o.Kind):
-		r.ignore(o.at, o.name(o.node), "is not asked for")
+		r.ignore(o.at, o.name(o.node), "is not needed by this command")
 		return h, false
 	case known && h.group == group && slices.Contains(h.versions, version):
 		return h, true
 	case known && h.group == group || !ofOthers && isPolicy(o.Kind):
-		o.problems.at("apiVersion", "%q; %s is read in %s", o.APIVersion, o.Kind, h.apiVersions())
+		o.problems.at("apiVersion", "unsupported version %q; %s is supported in %s", o.APIVersion, o.Kind, h.apiVersions())
 		return h, false
 	case group == "security.istio.io" && o.Kind != "PeerAuthentication":
-		o.problems.at("kind", "%q is not known in %s; there are AuthorizationPolicy, RequestAuthentication and PeerAuthentication", o.Kind, group)
+		o.problems.at("kind", "unknown kind %q in %s; expected AuthorizationPolicy, RequestAuthentication or "+
+			"PeerAuthentication", o.Kind, group)
 		return h, false
 	}
 	for kind, meant := range r.kinds {
 		if meant.group == group && (strings.EqualFold(o.Kind, kind) || strings.EqualFold(o.Kind, kind+"s")) {
-			o.problems.at("kind", "%q is no kind; did you mean %s?", o.Kind, kind)
+			o.problems.at("kind", "unknown kind %q; did you mean %s?", o.Kind, kind)
 			return h, false
 		}
 	}
 	if read := around[group+"/"+o.Kind]; read != nil {
 		read(r, o.at, o.node)
 	}
-	r.ignore(o.at, o.name(o.node), "does not concern authorization")
+	r.ignore(o.at, o.name(o.node), "does not affect authorization")
 	return h, false
 }
 

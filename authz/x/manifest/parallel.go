@@ -99,7 +99,7 @@ func parse(s Source) parsed {
 // source takes a file that has been parsed.
 func (r *reader) source(s Source, p parsed) {
 	if r.inRepository() && bytes.Contains(p.text, []byte("#@")) && ytt.Match(p.text) {
-		if r.leaveOut(Place{File: s.Name}, "file", "is a template of ytt; read what that prints instead"); concernsPolicy.Match(p.text) {
+		if r.leaveOut(Place{File: s.Name}, "file", "is a ytt template; pass the output of ytt instead"); concernsPolicy.Match(p.text) {
 			r.set.Templates = append(r.set.Templates, s.Name)
 		}
 		return
@@ -110,7 +110,8 @@ func (r *reader) source(s Source, p parsed) {
 		}
 		for _, e := range p.errors {
 			if mark := placeholder.Find(p.text); mark != nil {
-				e.Problem += fmt.Sprintf("; it has placeholders such as %s: read it as it is when they are filled in", mark)
+				e.Problem += fmt.Sprintf("; the file has unresolved placeholders such as %s, so pass the rendered "+
+					"file instead", mark)
 			}
 		}
 		r.errors = append(r.errors, p.errors...)

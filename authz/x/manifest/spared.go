@@ -67,7 +67,7 @@ func (r *reader) settleSpared() {
 			continue
 		}
 		first := s.errors[0]
-		r.leaveOut(first.Place, cmp.Or(first.Object, "document"), "has a mistake: "+strings.TrimPrefix(first.Field+": ", ": ")+first.Problem)
+		r.leaveOut(first.Place, cmp.Or(first.Object, "document"), "is invalid: "+strings.TrimPrefix(first.Field+": ", ": ")+first.Problem)
 		if h, read := r.kinds[s.Kind]; read && s.Kind != "ConfigMap" && (h.group == "" || h.group == "apps" || s.Kind == "Gateway" || s.Kind == "ServiceEntry") {
 			r.set.Mistaken = append(r.set.Mistaken, first)
 			r.set.mesh.mistaken[s.Object] = first
@@ -79,7 +79,7 @@ func (r *reader) settleSpared() {
 func (r *reader) settleDumps() {
 	for _, d := range r.dumps {
 		if len(r.set.Policies) > 0 {
-			r.leaveOut(d.at, "document", "is the configuration of an Envoy; name the file to ask it")
+			r.leaveOut(d.at, "document", "is an Envoy configuration; pass the file by itself to evaluate it")
 		} else {
 			r.envoy(d.at, d.node)
 		}

@@ -140,21 +140,21 @@ func (s structs) fieldsOf(t reflect.Type) []field {
 // unknown reports a field that is not there, with the one that may be meant.
 func (p *problems) unknown(path, name string, known []string) {
 	if near := Nearest(name, known); near != "" {
-		p.at(path, "no such field; did you mean %s?", near)
+		p.at(path, "unknown field; did you mean %s?", near)
 		return
 	}
 	if len(known) <= 12 {
-		p.at(path, "no such field; there are %s", strings.Join(known, ", "))
+		p.at(path, "unknown field; valid fields are %s", strings.Join(known, ", "))
 		return
 	}
-	p.at(path, "no such field")
+	p.at(path, "unknown field")
 }
 
 func (p *problems) wants(path string, n *node, k kind) bool {
 	if n.kind == k {
 		return true
 	}
-	p.at(path, "%s where %s belongs", n.describe(), k)
+	p.at(path, "expected %s, got %s", k, n.describe())
 	return false
 }
 
@@ -172,7 +172,7 @@ func (n *node) describe() string {
 // wantsText is wants for strings, where a forgotten pair of quotes is the usual mistake.
 func (p *problems) wantsText(path string, n *node) bool {
 	if n.kind == isNumber || n.kind == isBool {
-		p.at(path, "%s where a string belongs; quote it: %q", n.describe(), n.written())
+		p.at(path, "expected a string, got %s; put it in quotes: %q", n.describe(), n.written())
 		return false
 	}
 	return p.wants(path, n, isText)
@@ -193,7 +193,7 @@ func (p *problems) plain(path string, n *node, v reflect.Value) {
 			return
 		}
 		if err := json.Unmarshal([]byte(n.text), v.Addr().Interface()); err != nil {
-			p.at(path, "%s is out of range or not whole", n.text)
+			p.at(path, "%s is not an integer in the valid range", n.text)
 		}
 	}
 }

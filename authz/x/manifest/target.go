@@ -98,7 +98,7 @@ func SeveralTargets(all []istio.Object) error {
 	if more := len(all) - listed; more > 0 {
 		names = append(names, fmt.Sprintf("… and %d more", more))
 	}
-	return fmt.Errorf("several targets are possible; choose with --for one of:\n  %s", strings.Join(names, "\n  "))
+	return fmt.Errorf("the input has several possible targets; choose one with --for:\n  %s", strings.Join(names, "\n  "))
 }
 
 // missing returns an error for a Service that the input would have if there were one: it has others of the namespace, and no policy names it. What
@@ -119,32 +119,36 @@ func (s *Set) missing(o istio.Object) error {
 		return nil
 	}
 	if read := (istio.Object{Kind: o.Kind, Namespace: "default", Name: o.Name}); len(s.Kustomized) > 0 && s.service(read) != nil {
-		return fmt.Errorf("the input has no %s, but %s, which a kustomization may put there: name the folder of that kustomization, which is then built", ObjectName(o), ObjectName(read))
+		return fmt.Errorf("%s is not in the input, but %s is, and a kustomization may change its namespace; pass the "+
+			"directory of that kustomization so that it is built", ObjectName(o), ObjectName(read))
 	}
 	if s.Unnamed(o.Kind, o.Name) {
-		return fmt.Errorf("the input has no %s, but one that names no namespace: -n %s says that such objects are applied there", ObjectName(o), o.Namespace)
+		return fmt.Errorf("%s is not in the input, but a resource with that name and no namespace is; use -n %s to "+
+			"set the default namespace", ObjectName(o), o.Namespace)
 	}
-	return fmt.Errorf("the input has Services of namespace %s, and no %s among them; the nearest is %s", o.Namespace, ObjectName(o), ObjectName(nearest))
+	return fmt.Errorf("the input has Services in namespace %s, but not %s; did you mean %s?", o.Namespace, ObjectName(o), ObjectName(nearest))
 }
 
 // noTarget says why there is nothing to decide for.
 func (s *Set) noTarget() error {
 	if len(s.Policies) == 0 {
-		return errors.New("the input has no AuthorizationPolicy; say with --for what to decide for nonetheless, such as --for Service/default/helloworld")
+		return errors.New("no AuthorizationPolicy found in the input; to evaluate the request anyway, specify a " +
+			"target such as --for Service/default/helloworld")
 	}
 	if err := s.misspelt(); err != nil {
 		return err
 	}
-	text := "no policy names a Service, ServiceEntry or Gateway in targetRefs, so no waypoint enforces any of them:"
+	text := "no waypoint enforces these policies because none targets a Service, ServiceEntry or Gateway:"
 	for i := range s.Policies {
 		p := &s.Policies[i]
-		why := "has neither selector nor targetRefs: it is for all of its namespace"
+		why := "has no selector or targetRefs, so it applies to its whole namespace"
 		if p.Spec.GetSelector() != nil {
 			why = "has a selector"
 		}
 		text += fmt.Sprintf("\n  %s: AuthorizationPolicy %s/%s %s", p.At(""), p.Namespace, p.Name, why)
 	}
-	return errors.New(text + "\nTo have a waypoint enforce one, give it targetRefs. To see what holds for a Service as it is, say --for Service/<namespace>/<name>")
+	return errors.New(text + "\nTo enforce a policy at a waypoint, add targetRefs. To evaluate the policies as they " +
+		"are, use --for Service/<namespace>/<name>")
 }
 
 // misspelt finds a targetRef whose kind is none that a proxy looks for.
@@ -156,14 +160,14 @@ func (s *Set) misspelt() error {
 			if slices.Contains(kinds, o.Kind) {
 				continue
 			}
-			why := "is none of " + strings.Join(kinds, ", ")
+			why := "is not one of " + strings.Join(kinds, ", ")
 			switch near := Nearest(o.Kind, kinds); {
 			case near != "" && strings.EqualFold(o.Kind, near):
-				why = "is no kind; kinds have capitals: " + near
+				why = "is not a valid kind; kinds are case-sensitive, so use " + near
 			case near != "":
 				why += "; did you mean " + near + "?"
 			case slices.Contains([]string{"Pod", "Deployment", "ReplicaSet", "StatefulSet", "DaemonSet", "Job", "CronJob", "Workload"}, o.Kind):
-				why += "; pods are chosen by their labels, with selector"
+				why += "; use a selector to match pods by label"
 			}
 			return fmt.Errorf("%s: AuthorizationPolicy %s/%s spec.targetRefs[%d].kind: %q %s", p.At(fmt.Sprintf("spec.targetRefs[%d].kind", j)), p.Namespace, p.Name, j, o.Kind, why)
 		}
@@ -181,7 +185,7 @@ func ParseObjectIn(name, namespace string) (istio.Object, error) {
 		parts = []string{parts[0], cmp.Or(namespace, "default"), parts[1]}
 	}
 	if len(parts) != 3 || slices.Contains(parts, "") {
-		return istio.Object{}, fmt.Errorf("%q: want <kind>/<namespace>/<name>%s", name, suggestion(name))
+		return istio.Object{}, fmt.Errorf("invalid target %q: expected <kind>/<namespace>/<name>%s", name, suggestion(name))
 	}
 	o := istio.Object{Namespace: parts[1], Name: parts[2]}
 	switch strings.ToLower(parts[0]) {
@@ -192,7 +196,8 @@ func ParseObjectIn(name, namespace string) (istio.Object, error) {
 	case "gateway", "gtw":
 		o.Group, o.Kind = gatewayGroup, "Gateway"
 	default:
-		return o, fmt.Errorf("%q: %s is no kind that a waypoint enforces policy for; name a Service, a ServiceEntry or a Gateway%s", name, parts[0], suggestion(name))
+		return o, fmt.Errorf("invalid target %q: waypoints do not enforce policies for kind %s; use a Service, "+
+			"ServiceEntry or Gateway%s", name, parts[0], suggestion(name))
 	}
 	return o, nil
 }
@@ -364,7 +369,8 @@ func (s *Set) waypointOf(t *Target, chosen string) (istio.Object, error) {
 	missing := t.Object.Kind + " " + t.Object.Namespace + "/" + t.Object.Name
 	if svc := s.service(t.Object); svc != nil {
 		if svc.Waypoint == nil && !svc.WaypointUnknown {
-			t.Notes = append(t.Notes, fmt.Sprintf("%s uses no waypoint, so nothing enforces these policies for it: label it, or its Namespace, %s",
+			t.Notes = append(t.Notes, fmt.Sprintf("%s does not use a waypoint, so these policies are not enforced "+
+				"for it; label it or its Namespace with %s",
 				ObjectName(t.Object), labelUseWaypoint))
 			return istio.Object{}, nil
 		}
@@ -373,7 +379,8 @@ func (s *Set) waypointOf(t *Target, chosen string) (istio.Object, error) {
 		}
 		missing = "Namespace " + svc.Namespace
 	} else if w, _ := s.WaypointIn(t.Object.Namespace); w != nil {
-		t.Notes = append(t.Notes, fmt.Sprintf("taking it that %s uses the waypoint %s/%s, that of its Namespace: the input does not have %s; --waypoint says otherwise",
+		t.Notes = append(t.Notes, fmt.Sprintf("assuming that %s uses its Namespace's waypoint %s/%s, because %s is "+
+			"not in the input; override with --waypoint",
 			ObjectName(t.Object), w.Namespace, w.Name, missing))
 		return istio.Object{Namespace: w.Namespace, Name: w.Name}, nil
 	}
@@ -382,7 +389,8 @@ func (s *Set) waypointOf(t *Target, chosen string) (istio.Object, error) {
 	case 0:
 		return istio.Object{}, nil // no policy can apply by it
 	case 1:
-		t.Notes = append(t.Notes, fmt.Sprintf("taking it that %s uses the waypoint %s/%s: the input does not have %s; --waypoint says otherwise",
+		t.Notes = append(t.Notes, fmt.Sprintf("assuming that %s uses waypoint %s/%s, because %s is not in the input; "+
+			"override with --waypoint",
 			ObjectName(t.Object), all[0].Namespace, all[0].Name, missing))
 		return all[0], nil
 	}
@@ -394,7 +402,8 @@ func (s *Set) waypointOf(t *Target, chosen string) (istio.Object, error) {
 	if more := len(all) - listed; more > 0 {
 		names = append(names, fmt.Sprintf("… and %d more", more))
 	}
-	return istio.Object{}, fmt.Errorf("which waypoint does %s use? Add its manifest and its Namespace's to the input, or choose with --waypoint one of:\n  %s",
+	return istio.Object{}, fmt.Errorf("cannot determine which waypoint %s uses; add its manifest and its Namespace "+
+		"to the input, or choose one with --waypoint:\n  %s",
 		ObjectName(t.Object), strings.Join(names, "\n  "))
 }
 
@@ -435,7 +444,8 @@ func (s *Set) Providers(t *Target) (notes []string) {
 		}
 	}
 	if len(names) > 0 {
-		notes = append(notes, fmt.Sprintf("the input has no MeshConfig: taking it that it has the extension provider %s", strings.Join(names, ", ")))
+		notes = append(notes, fmt.Sprintf("the input has no MeshConfig; assuming that it defines the extension "+
+			"provider %s", strings.Join(names, ", ")))
 	}
 	return notes
 }

@@ -26,7 +26,7 @@ type Twice struct {
 }
 
 func (t Twice) String() string {
-	return fmt.Sprintf("%s is defined twice, and not alike: at %s and at %s", strings.Replace(ObjectName(t.Object), "//", "/", 1), t.First, t.Second)
+	return fmt.Sprintf("%s has conflicting definitions at %s and %s", strings.Replace(ObjectName(t.Object), "//", "/", 1), t.First, t.Second)
 }
 
 // definition is where an object was first defined.
@@ -35,7 +35,7 @@ type definition struct {
 	index int // in its list of the Set, for policies and Gateways
 }
 
-const whichIsApplied = "read only what is applied"
+const whichIsApplied = "pass only the manifests that are applied together"
 
 // repeats tells whether the input has the same object already. One that says something else is a problem.
 func (r *reader) repeats(o *object, same func(first int) bool) bool {
@@ -43,9 +43,9 @@ func (r *reader) repeats(o *object, same func(first int) bool) bool {
 		return false
 	}
 	if same(o.first.index) {
-		r.ignore(o.at, o.String(), fmt.Sprintf("is the same as at %s", o.first))
+		r.ignore(o.at, o.String(), fmt.Sprintf("is a duplicate of %s", o.first))
 	} else {
-		o.problems.at("metadata.name", "defined twice, and not alike; the other one is at %s: %s", o.first, whichIsApplied)
+		o.problems.at("metadata.name", "conflicts with the definition at %s; %s", o.first, whichIsApplied)
 		o.problems.list[len(o.problems.list)-1].other = o.first.File
 	}
 	return true
@@ -88,7 +88,7 @@ func (r *reader) sameNamespace(o *object) bool {
 	}
 	if !r.set.mesh.unclear[name] {
 		r.set.mesh.unclear[name] = true
-		r.set.Twice = append(r.set.Twice, Twice{istio.Object{Kind: "Namespace", Name: name}, o.first.Place, o.at, "its labels are taken as not known"})
+		r.set.Twice = append(r.set.Twice, Twice{istio.Object{Kind: "Namespace", Name: name}, o.first.Place, o.at, "its labels are treated as unknown"})
 	}
 	return false
 }
@@ -110,7 +110,8 @@ func (r *reader) placeServices() {
 			same := reflect.DeepEqual(m.Services[other.index], s.Service) && maps.Equal(other.targetPorts, s.targetPorts) && other.labels[labelIngress] == s.labels[labelIngress]
 			if !same && !told[s.Object] {
 				told[s.Object] = true
-				r.set.Twice = append(r.set.Twice, Twice{s.Object, other.at, s.at, "the first is taken, and no verdict is given for it"})
+				r.set.Twice = append(r.set.Twice, Twice{s.Object, other.at, s.at, "the first is used, and requests " +
+					"to it cannot be evaluated"})
 			}
 			continue
 		}
@@ -151,7 +152,8 @@ func (r *reader) placeWorkloads() {
 		case 0:
 			places[key] = w.at
 		case 1:
-			r.set.Twice = append(r.set.Twice, Twice{workloadObject(w.Namespace, w.Name), places[key], w.at, "its pods are taken to be like either"})
+			r.set.Twice = append(r.set.Twice, Twice{workloadObject(w.Namespace, w.Name), places[key], w.at, "its pods may match either " +
+				"definition"})
 		}
 		versions[key] = append(versions[key], len(m.Workloads))
 		m.Workloads = append(m.Workloads, w.Workload)

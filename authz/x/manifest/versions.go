@@ -115,7 +115,8 @@ func loadVersions(paths []string, o Options, folder string) ([]Version, error) {
 			done[f] = true
 		}
 		if out = append(out, Version{Folder: first, Set: set}); len(out) > mostVersions {
-			return nil, errors.New("the input has objects in more than 30 versions: read the folders by themselves")
+			return nil, errors.New("the input has more than 30 variants of the same resources; run the command on " +
+				"each directory separately")
 		}
 	}
 }
@@ -128,7 +129,7 @@ type UnknownVersion struct {
 }
 
 func (e *UnknownVersion) Error() string {
-	return "no object has a version of its own in " + e.Folder + "; there are versions in:\n  " + strings.Join(e.Known, "\n  ")
+	return "no variant of the input is defined in " + e.Folder + "; variants exist in:\n  " + strings.Join(e.Known, "\n  ")
 }
 
 // versions is what is known of folders with different versions.

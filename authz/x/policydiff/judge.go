@@ -170,7 +170,7 @@ func (j *judge) decide(q *query.Query) Verdict {
 	}
 	switch v := said.Verdict; {
 	case decision == way.Ask:
-		out.By, out.Source = fmt.Sprintf("%s, asks provider %s", name(v.Custom.Source, v.Custom.Policy), v.Custom.Source.Provider), v.Custom.Source
+		out.By, out.Source = fmt.Sprintf("%s, delegated to provider %s", name(v.Custom.Source, v.Custom.Policy), v.Custom.Source.Provider), v.Custom.Source
 	case v.Policy != "":
 		out.By, out.Source = name(v.Source, v.Policy), v.Source
 	case !v.Allowed:

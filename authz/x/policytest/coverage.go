@@ -136,7 +136,7 @@ func (c *cover) result() Coverage {
 		}
 		m := Missed{Policy: a.Object().Namespace + "/" + a.Object().Name, Part: a.Part(), Index: a.Policy, Field: field(a)}
 		if !c.applied[a.Policy] {
-			m.Why = "no case is about a target of this policy"
+			m.Why = "no case has a target that this policy applies to"
 		}
 		out.Missed = append(out.Missed, m)
 	}

@@ -41,13 +41,13 @@ func (p *parser) field(key string, n *yaml.Node, at string, f *fields) {
 	case "tcp":
 		var tcp bool
 		if err := n.Decode(&tcp); err != nil {
-			p.fail(n, at, "%q; want true or false", n.Value)
+			p.fail(n, at, "invalid value %q: must be true or false", n.Value)
 		}
 		f.add(func(c *Case) { c.Query.TCP = tcp })
 	case "port":
 		port, err := strconv.ParseUint(n.Value, 10, 16)
 		if err != nil || port == 0 {
-			p.fail(n, at, "%q is not a port (1 to 65535)", n.Value)
+			p.fail(n, at, "invalid port %q: must be between 1 and 65535", n.Value)
 		}
 		f.add(func(c *Case) { c.Query.Port = uint16(port) })
 	case "sourceIp", "remoteIp", "destinationIp":
@@ -64,7 +64,7 @@ func (p *parser) field(key string, n *yaml.Node, at string, f *fields) {
 		case key == "source" && text == "nobody":
 			text = ""
 		case key == "path" && !strings.HasPrefix(text, "/") && text != "*":
-			p.fail(n, at, "%q; a path begins with a slash", text)
+			p.fail(n, at, "invalid path %q: must start with a slash", text)
 		}
 		f.add(func(c *Case) {
 			*map[string]*string{
@@ -79,7 +79,7 @@ func (p *parser) headers(n *yaml.Node, at string) []query.Header {
 	var out []query.Header
 	p.members(n, at, func(name string, v *yaml.Node) {
 		if strings.HasPrefix(name, ":") || strings.EqualFold(name, "host") {
-			p.fail(v, at+"."+name, "not a header here; set method, path, host or scheme")
+			p.fail(v, at+"."+name, "cannot be set as a header; use the method, path, host or scheme field")
 		}
 		values := []*yaml.Node{v}
 		if v.Kind == yaml.SequenceNode {
@@ -103,7 +103,7 @@ func merged(old, more []query.Header) []query.Header {
 // plain reads an object of any shape.
 func (p *parser) plain(n *yaml.Node, at string) map[string]any {
 	if n.Kind != yaml.MappingNode {
-		p.fail(n, at, "want an object")
+		p.fail(n, at, "expected an object")
 		return nil
 	}
 	m := map[string]any{}
@@ -119,7 +119,7 @@ func (p *parser) plain(n *yaml.Node, at string) map[string]any {
 
 func (p *parser) text(n *yaml.Node, at string) string {
 	if n.Kind != yaml.ScalarNode || n.Tag == "!!null" {
-		p.fail(n, at, "want text")
+		p.fail(n, at, "expected a string")
 	}
 	return n.Value
 }
@@ -129,7 +129,7 @@ func (p *parser) items(n *yaml.Node) []*yaml.Node {
 		return nil
 	}
 	if n.Kind != yaml.SequenceNode {
-		p.fail(n, "cases", "want a list")
+		p.fail(n, "cases", "expected a list")
 		return nil
 	}
 	return n.Content
@@ -142,7 +142,7 @@ const maxMerges = 10_000
 func (p *parser) members(n *yaml.Node, at string, each func(key string, v *yaml.Node)) bool {
 	n = resolved(n)
 	if n.Kind != yaml.MappingNode {
-		p.fail(n, at, "want an object")
+		p.fail(n, at, "expected an object")
 		return false
 	}
 	seen := map[string]bool{}
@@ -157,7 +157,7 @@ func (p *parser) members(n *yaml.Node, at string, each func(key string, v *yaml.
 			merged = append(merged, v)
 			continue
 		case seen[key.Value]:
-			p.fail(key, strings.TrimPrefix(at+"."+key.Value, "."), "stands twice")
+			p.fail(key, strings.TrimPrefix(at+"."+key.Value, "."), "duplicate key")
 		}
 		seen[key.Value] = true
 		each(key.Value, v)
@@ -165,7 +165,7 @@ func (p *parser) members(n *yaml.Node, at string, each func(key string, v *yaml.
 	for _, m := range merged {
 		if p.merges++; p.merges > maxMerges {
 			if p.merges == maxMerges+1 {
-				p.fail(n, at, "merges itself, or too much")
+				p.fail(n, at, "YAML merge keys are recursive or too numerous")
 			}
 			return false
 		}
@@ -186,10 +186,10 @@ func (p *parser) object(n *yaml.Node, at string, known []string, each func(key s
 			each(key, v)
 			return
 		}
-		hint := "there are " + strings.Join(known, ", ")
+		hint := "valid fields are " + strings.Join(known, ", ")
 		for _, k := range known {
 			if strings.EqualFold(k, key) || strings.EqualFold(k, key+"s") || strings.EqualFold(k+"s", key) {
-				hint = "is " + k + " meant?"
+				hint = "did you mean " + k + "?"
 			}
 		}
 		p.fail(v, strings.TrimPrefix(at+"."+key, "."), "unknown field; %s", hint)

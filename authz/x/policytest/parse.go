@@ -50,19 +50,19 @@ func Parse(file string, data []byte) ([]Case, error) {
 	var doc, second yaml.Node
 	d := yaml.NewDecoder(bytes.NewReader(data))
 	if err := d.Decode(&doc); err == io.EOF || err == nil && len(doc.Content) == 0 {
-		return nil, Errors{{File: file, Line: 1, Problem: "there are no cases"}}
+		return nil, Errors{{File: file, Line: 1, Problem: "no test cases found"}}
 	} else if err != nil {
 		if line, cause := manifest.Pasted(data); line > 0 {
-			return nil, Errors{{File: file, Line: line, Problem: "not YAML: " + cause}}
+			return nil, Errors{{File: file, Line: line, Problem: "invalid YAML: " + cause}}
 		}
 		return nil, Errors{{File: file, Problem: strings.TrimPrefix(err.Error(), "yaml: ")}}
 	}
 	cases := p.table(doc.Content[0])
 	if err := d.Decode(&second); err != io.EOF {
-		p.fail(&second, "", "a second document; a file has one table")
+		p.fail(&second, "", "the file must contain only one YAML document")
 	}
 	if len(p.errors) == 0 && len(cases) == 0 {
-		p.fail(doc.Content[0], "cases", "there are no cases")
+		p.fail(doc.Content[0], "cases", "no test cases found")
 	}
 	if len(p.errors) > 0 {
 		return nil, p.errors
@@ -131,7 +131,7 @@ func (p *parser) table(n *yaml.Node) []Case {
 			p.members(v, "clients", func(name string, v *yaml.Node) {
 				at := "clients." + name
 				if name == "nobody" {
-					p.fail(v, at, "nobody is the client without an identity; choose another name")
+					p.fail(v, at, "the name \"nobody\" is reserved for the client without an identity")
 				}
 				p.clients[name] = client{name, p.clientFields(v, at)}
 			})
@@ -164,7 +164,7 @@ func (p *parser) testCase(n *yaml.Node, at string) []Case {
 		case "by":
 			c.Expect.By = p.text(v, at+".by")
 			if _, _, ok := splitBy(c.Expect.By); !ok {
-				p.fail(v, at+".by", "%q; want namespace/name, namespace/name[rule] or none", c.Expect.By)
+				p.fail(v, at+".by", "invalid value %q: expected namespace/name, namespace/name[rule] or none", c.Expect.By)
 			}
 		default:
 			p.field(key, v, at+"."+key, &own)
@@ -177,7 +177,7 @@ func (p *parser) testCase(n *yaml.Node, at string) []Case {
 		p.fail(n, at, "name is missing")
 	}
 	if expect == nil {
-		p.fail(n, at, "expect is missing: allow, deny or ask")
+		p.fail(n, at, "expect is missing: set it to allow, deny or ask")
 		return nil
 	}
 	clients := p.listOf(from, at+".from", p.client)
@@ -229,7 +229,7 @@ func (p *parser) verdicts(n *yaml.Node, at string, clients *[]client, operations
 		return out
 	}
 	if hasFrom {
-		p.fail(n, at, "the clients stand in expect; leave out from")
+		p.fail(n, at, "remove \"from\": the clients are already listed under \"expect\"")
 		return nil
 	}
 	*clients = nil
@@ -245,7 +245,7 @@ func (p *parser) verdicts(n *yaml.Node, at string, clients *[]client, operations
 			return
 		}
 		if len(v.Content) != operations {
-			p.fail(v, at+"."+name, "%d verdicts for %d operations", len(v.Content), operations)
+			p.fail(v, at+"."+name, "got %d expected decisions for %d operations", len(v.Content), operations)
 			ok = false
 		}
 		var row []Verdict
@@ -265,7 +265,7 @@ func (p *parser) verdicts(n *yaml.Node, at string, clients *[]client, operations
 func (p *parser) verdict(n *yaml.Node, at string) (Verdict, bool) {
 	v, ok := parseVerdict(n.Value)
 	if !ok || n.Kind != yaml.ScalarNode {
-		p.fail(n, at, "%q; want allow, deny or ask", n.Value)
+		p.fail(n, at, "invalid value %q: must be allow, deny or ask", n.Value)
 	}
 	return v, ok
 }
@@ -278,7 +278,7 @@ func (p *parser) listOf(n *yaml.Node, at string, read func(*yaml.Node, string) c
 	case n.Kind != yaml.SequenceNode:
 		return []client{read(n, at)}
 	case len(n.Content) == 0:
-		p.fail(n, at, "an empty list tests nothing")
+		p.fail(n, at, "the list must not be empty")
 	}
 	var out []client
 	for i, item := range n.Content {
@@ -310,7 +310,7 @@ func (p *parser) client(n *yaml.Node, at string) client {
 		if !slices.Contains(known, "nobody") {
 			known = append(known, "nobody")
 		}
-		p.fail(n, at, "client %q is not defined; there are %s", name, strings.Join(known, ", "))
+		p.fail(n, at, "unknown client %q; defined clients are %s", name, strings.Join(known, ", "))
 		return client{}
 	}
 	return client{name, p.clientFields(n, at)}
@@ -342,7 +342,7 @@ func (p *parser) operation(n *yaml.Node, at string) client {
 	case len(words) == 1 && strings.HasPrefix(words[0], "/"):
 		f.add(func(c *Case) { c.Query.Path = words[0] })
 	default:
-		p.fail(n, at, "%q; want a method and a path, such as GET /cart, or TCP, or an object of fields", n.Value)
+		p.fail(n, at, "invalid operation %q: expected a method and path such as GET /cart, the word TCP, or an object", n.Value)
 	}
 	return client{n.Value, f}
 }

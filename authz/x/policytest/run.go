@@ -70,9 +70,10 @@ func (r *runner) run(c Case) (Outcome, error) {
 	}
 	decision, said := answer.Decision()
 	if decision == way.Depends {
-		o.Err = fmt.Errorf("the input does not tell who enforces the policies: %s. Add the Namespace, the Service and its pods, or say --pods ambient or --pods sidecar", answer.Why())
+		o.Err = fmt.Errorf("cannot determine which proxies enforce the policies: %s. Add the Namespace, the Service "+
+			"and its pods to the input, or use --pods ambient or --pods sidecar", answer.Why())
 		if answer.ByPod {
-			o.Err = fmt.Errorf("the policies are not the same for all pods: %s", answer.Why())
+			o.Err = fmt.Errorf("the decision differs between pods: %s", answer.Why())
 		}
 		return o, nil
 	}
@@ -205,7 +206,7 @@ func ruleName(p authz.PolicyExplanation) string {
 
 func (r *runner) evidence(reasons []authz.Reason) string {
 	if len(reasons) == 0 {
-		return "it holds for every request"
+		return "the rule matches every request"
 	}
 	var parts []string
 	for _, x := range reasons {

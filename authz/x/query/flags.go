@@ -77,7 +77,7 @@ func (q *Query) String() string {
 		words = append(words, "of", q.DestinationIP.String())
 	}
 	if q.Source == "" {
-		words = append(words, "from nobody")
+		words = append(words, "from a client without an identity")
 	} else {
 		words = append(words, "from", strings.TrimPrefix(q.Source, spiffe))
 	}
@@ -91,10 +91,10 @@ func (q *Query) String() string {
 		words = append(words, "with", h.Name+": "+h.Value)
 	}
 	if q.Claims != nil && !q.TCP {
-		words = append(words, "with a token", compact(q.Claims))
+		words = append(words, "with JWT claims", compact(q.Claims))
 	}
 	if q.ServerName != "" {
-		words = append(words, "for the server name", q.ServerName)
+		words = append(words, "with SNI", q.ServerName)
 	}
 	for _, filter := range slices.Sorted(maps.Keys(q.Metadata)) {
 		words = append(words, "with", filter, compact(q.Metadata[filter]))

@@ -56,7 +56,7 @@ const spiffe = "spiffe://"
 var someDestination = netip.MustParseAddr("192.0.2.1")
 
 // ErrPath says that a proxy refuses the path with 400 before it asks any policy.
-var ErrPath = errors.New("the path holds a NUL: it is refused with 400 before any policy is asked")
+var ErrPath = errors.New("the path contains a NUL byte, so the request is rejected with 400 before policies are evaluated")
 
 // Identity returns Source with spiffe:// before it, "" when there is none.
 func (q *Query) Identity() string {

@@ -19,10 +19,10 @@ func Attribute(s string) string {
 	case "direct remote address":
 		return "client address"
 	case "remote address":
-		return "client address by trusted headers"
+		return "client address from trusted headers"
 	}
 	if claim, ok := strings.CutPrefix(s, "metadata envoy.filters.http.jwt_authn payload."); ok {
-		return "token's claim " + claim
+		return "JWT claim " + claim
 	}
 	return s
 }

@@ -84,8 +84,8 @@ func TestRoundTrip(t *testing.T) {
 			for _, p := range reverse.Policies(filters) {
 				policies++
 				got += len(p.RBAC)
-				gap := strings.Contains(p.Problem, "not in this chain") && tcp
-				bad := strings.Contains(p.Problem, "could not be asked")
+				gap := strings.Contains(p.Problem, "missing from this filter chain") && tcp
+				bad := strings.Contains(p.Problem, "provider is missing or invalid")
 				if p.Problem != "" && !gap && !bad {
 					t.Errorf("%s: %s/%s: %s\n%s", name, p.Namespace, p.Name, p.Problem, show(p.RBAC))
 				}

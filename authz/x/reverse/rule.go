@@ -35,7 +35,7 @@ func rule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
 	var tos, froms [][]item
 	for i, permission := range p.GetPermissions() {
 		if permission.GetAndRules() == nil {
-			return nil, fmt.Errorf("permissions[%d] is not one of and_rules", i)
+			return nil, fmt.Errorf("permissions[%d] is not an and_rules permission", i)
 		}
 		var all []item
 		for j, part := range permission.GetAndRules().GetRules() {
@@ -51,7 +51,7 @@ func rule(p *rbacv3.Policy) (*securityv1beta1.Rule, error) {
 	}
 	for i, principal := range p.GetPrincipals() {
 		if principal.GetAndIds() == nil {
-			return nil, fmt.Errorf("principals[%d] is not one of and_ids", i)
+			return nil, fmt.Errorf("principals[%d] is not an and_ids principal", i)
 		}
 		var all []item
 		for j, part := range principal.GetAndIds().GetIds() {
@@ -174,7 +174,7 @@ func common(all []values, not bool) (item, bool, error) {
 		}
 	}
 	if len(out.lists) == 0 {
-		return out, false, errors.New("nothing that a policy can say")
+		return out, false, errors.New("cannot be expressed in an AuthorizationPolicy")
 	}
 	return out, false, nil
 }
@@ -211,7 +211,7 @@ func place(alternatives [][]item, slots []string) (fields []map[string]item, whe
 		}
 		return fields, when, nil
 	}
-	return nil, nil, errors.New("not in the order in which istiod writes them")
+	return nil, nil, errors.New("the conditions are not in the order that istiod generates")
 }
 
 // fill puts items into slots, in order. Keys of the result are slots, with "not " before those of what must not be.

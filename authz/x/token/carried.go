@@ -47,7 +47,8 @@ func Carried(q *query.Query, rules []Rule) (string, error) {
 			case looksLikeToken(text):
 				return text, nil
 			default:
-				return "", fmt.Errorf("%s has no token, which has three parts with dots between, and %s looks for one there", p, rules[i].From)
+				return "", fmt.Errorf("%s does not contain a JWT (three parts separated by dots), but %s expects one "+
+					"there", p, rules[i].From)
 			}
 		}
 	}

@@ -42,7 +42,7 @@ func Read(text string) (*Token, error) {
 	case strings.HasPrefix(text, "{"):
 		claims, err := Object(text)
 		if err != nil {
-			return nil, fmt.Errorf("--jwt: claims: %w", err)
+			return nil, fmt.Errorf("--jwt: invalid claims: %w", err)
 		}
 		return &Token{Claims: claims}, nil
 	case looksLikeToken(text):
@@ -51,14 +51,14 @@ func Read(text string) (*Token, error) {
 	}
 	data, err := os.ReadFile(text)
 	if err != nil {
-		return nil, fmt.Errorf("--jwt: neither claims ({…}), nor a token (three parts with dots between), nor a file that can be read: %w", err)
+		return nil, fmt.Errorf("--jwt: expected JSON claims, a JWT or a readable file: %w", err)
 	}
 	if data, err = manifest.Text(data); err != nil {
 		return nil, fmt.Errorf("--jwt: %s: %w", text, err)
 	}
 	content := strings.TrimSpace(string(data))
 	if plain := strings.Trim(content[len(header.FindString(content)):], `"' `); !strings.HasPrefix(plain, "{") && !looksLikeToken(plain) {
-		return nil, fmt.Errorf("--jwt: %s holds neither claims ({…}) nor a token", text)
+		return nil, fmt.Errorf("--jwt: %s does not contain JSON claims or a JWT", text)
 	}
 	return Read(content)
 }
@@ -76,11 +76,11 @@ func decodeToken(s string) (map[string]any, error) {
 	for i, name := range []string{"header", "payload"} {
 		raw, err := base64.RawURLEncoding.DecodeString(parts[i])
 		if err != nil {
-			return nil, fmt.Errorf("its %s is not base64url: %w", name, err)
+			return nil, fmt.Errorf("its %s is not valid base64url: %w", name, err)
 		}
 		object, err := Object(string(raw))
 		if err != nil {
-			return nil, fmt.Errorf("its %s is not JSON: %w", name, err)
+			return nil, fmt.Errorf("its %s is not valid JSON: %w", name, err)
 		}
 		if name == "payload" {
 			return object, nil
@@ -97,7 +97,7 @@ func Object(text string) (map[string]any, error) {
 		return nil, err
 	}
 	if _, err := d.Token(); err != io.EOF || out == nil {
-		return nil, errors.New("want one JSON object and nothing after it")
+		return nil, errors.New("expected exactly one JSON object")
 	}
 	return out, nil
 }
@@ -115,10 +115,10 @@ func Authenticate(t *Token, rules []Rule, now time.Time) (claims map[string]any,
 	if len(rules) > 0 {
 		rule, known := Find(rules, claims["iss"])
 		if !known {
-			return nil, 401, fmt.Sprintf("no RequestAuthentication knows the token's issuer %s; known are %s", Show(claims["iss"]), issuers(rules))
+			return nil, 401, fmt.Sprintf("no RequestAuthentication accepts the token's issuer %s; accepted issuers are %s", Show(claims["iss"]), issuers(rules))
 		}
 		if !rule.accepts(claims["aud"]) {
-			return nil, 403, fmt.Sprintf("the token's audience %s is none of %s's (%s)", Show(claims["aud"]), rule.From, strings.Join(rule.Audiences, ", "))
+			return nil, 403, fmt.Sprintf("the token's audience %s is not accepted by %s (accepted audiences: %s)", Show(claims["aud"]), rule.From, strings.Join(rule.Audiences, ", "))
 		}
 	}
 	if when, ok := claims["exp"].(float64); ok && now.After(seconds(when).Add(skew)) {
@@ -129,7 +129,7 @@ func Authenticate(t *Token, rules []Rule, now time.Time) (claims map[string]any,
 	}
 	for i := range rules {
 		if r := &rules[i]; r.Required && !r.satisfied(claims) {
-			return nil, 401, fmt.Sprintf("%s requires %s, and the request has only one of issuer %s", r.From, r.wanted(), Show(claims["iss"]))
+			return nil, 401, fmt.Sprintf("%s requires %s, but the request's token is from issuer %s", r.From, r.wanted(), Show(claims["iss"]))
 		}
 	}
 	return spaceDelimited(claims, rules), 0, ""
@@ -142,7 +142,7 @@ func Missing(q *query.Query, rules []Rule) string {
 	if i < 0 || q.TCP || isPreflight(q) {
 		return ""
 	}
-	return fmt.Sprintf("the request has no token, and %s requires %s", rules[i].From, rules[i].wanted())
+	return fmt.Sprintf("the request has no token, but %s requires %s", rules[i].From, rules[i].wanted())
 }
 
 // isPreflight knows a browser's question whether it may send a request from another origin (CORS).
@@ -187,7 +187,7 @@ func (r *Rule) wanted() string {
 	if r.Issuer == "" {
 		return "a token"
 	}
-	return fmt.Sprintf("a token of issuer %q", r.Issuer)
+	return fmt.Sprintf("a token from issuer %q", r.Issuer)
 }
 
 // RulesFor are those of the RequestAuthentications that apply to the target.

@@ -25,11 +25,11 @@ func decompress(r *bufio.Reader) (io.Reader, error) {
 	case bytes.HasPrefix(head, []byte("BZh")):
 		return decode(bufio.NewReader(bzip2.NewReader(r))), nil
 	case bytes.HasPrefix(head, []byte("PK\x03\x04")):
-		return nil, errors.New("a zip archive or a workbook, which is not read here: unpack it, or save it as CSV")
+		return nil, errors.New("zip archives and spreadsheets are not supported: extract the file or save it as CSV")
 	case bytes.HasPrefix(head, []byte{0x28, 0xb5, 0x2f, 0xfd}):
-		return nil, errors.New("compressed with zstd, which is not read here: zstd -dc <file> | waypoint authz … -")
+		return nil, errors.New("zstd compression is not supported; use zstd -dc <file> | waypoint authz … -")
 	case bytes.HasPrefix(head, []byte{0xfd, '7', 'z', 'X'}):
-		return nil, errors.New("compressed with xz, which is not read here: xz -dc <file> | waypoint authz … -")
+		return nil, errors.New("xz compression is not supported; use xz -dc <file> | waypoint authz … -")
 	}
 	return decode(r), nil
 }

@@ -193,7 +193,7 @@ func TestOpenQuote(t *testing.T) {
 	}
 	log := "time,message\n1," + quoted(plain) + "\n2,\"open" + strings.Repeat("\nx", 4<<20)
 	err = r.Read("log.csv", strings.NewReader(log), func(*traffic.Entry) {})
-	if err == nil || !strings.Contains(err.Error(), "a quote is not closed") || r.Stats.Entries != 1 {
+	if err == nil || !strings.Contains(err.Error(), "unclosed quote") || r.Stats.Entries != 1 {
 		t.Errorf("%v, %+v", err, r.Stats)
 	}
 }

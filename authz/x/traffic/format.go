@@ -79,7 +79,8 @@ func ParseFormat(text string) (*Format, error) {
 		field := meaning(name, argument)
 		if literal == "" && len(f.fields) > 0 {
 			if before := f.fields[len(f.fields)-1]; field != fieldPath && (field != fieldOther || before != fieldOther) { // a path begins with its slash
-				return nil, fmt.Errorf("%s: nothing stands between it and the operator before, so that a line cannot be taken apart", text[m[0]:m[1]])
+				return nil, fmt.Errorf("cannot parse logs in this format: there is no separator between %s and the "+
+					"previous operator", text[m[0]:m[1]])
 			}
 			f.loose = true
 		}
@@ -93,7 +94,7 @@ func ParseFormat(text string) (*Format, error) {
 	}
 	f.literals = append(f.literals, literal+text[at:])
 	if !slices.Contains(f.fields, fieldMethod) || !slices.Contains(f.fields, fieldPath) {
-		return nil, errors.New("the format has no %REQ(:METHOD)% or no %REQ(:PATH)%: it says nothing that policies ask about")
+		return nil, errors.New("the log format must include %REQ(:METHOD)% and %REQ(:PATH)%")
 	}
 	var err error
 	f.pattern, err = f.compile(forms)

@@ -58,7 +58,8 @@ func newJSONNames(chosen map[string]string) (*jsonNames, error) {
 	for field, name := range chosen {
 		f, ok := fieldNames[field]
 		if !ok {
-			return nil, fmt.Errorf("there is no field %q; there are method, path, host, identity, address, destination, cluster and status", field)
+			return nil, fmt.Errorf("unknown field %q: must be method, path, host, identity, address, destination, "+
+				"cluster or status", field)
 		}
 		n.known[plainName(name)] = place{f, 0}
 	}

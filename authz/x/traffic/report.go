@@ -64,7 +64,7 @@ func (r *Report) Add(e *Entry, before *Answer, a Answer) {
 		}
 		by := a.By
 		if a.Provider != "" {
-			by = strings.TrimPrefix(by+", ", ", ") + fmt.Sprintf("if extension provider %q agrees", a.Provider)
+			by = strings.TrimPrefix(by+", ", ", ") + fmt.Sprintf("if extension provider %q allows it", a.Provider)
 		}
 		r.AllowedBy[by]++
 	case Denied:
@@ -95,7 +95,7 @@ func (r *Report) Add(e *Entry, before *Answer, a Answer) {
 		} else if before != nil && before.Why != nil {
 			g.Why = "before: " + before.Why()
 			if before.Verdict == Unknown {
-				g.Why = "before, it depended on the " + before.Why()
+				g.Why = "the previous decision depended on the " + before.Why()
 			}
 		}
 		if r.groups == nil {

@@ -40,12 +40,12 @@ const maxSeen = 200_000
 
 // Reasons for leaving out entries.
 const (
-	turnedAway = "turned away when it was logged (400, 401, 403, 404 or 405)"
-	noService  = "the log does not tell which Service was called, or it is none: --for says which"
-	nameless   = "the client had no identity: a rule that lets it in would let in everybody"
-	ofClient   = "logged by the client's own proxy, which does not tell its identity: the log of the called pods does"
-	unwritable = "the path, the method or the client cannot be written in a policy"
-	tooMany    = "too many different paths"
+	turnedAway = "the request was rejected or denied when it was logged (400, 401, 403, 404 or 405)"
+	noService  = "the log does not identify a destination Service; specify it with --for"
+	nameless   = "the client had no identity, so a rule for it would allow all clients"
+	ofClient   = "the entry is from the client's proxy, which does not log its own identity; use the destination's log"
+	unwritable = "the path, method or client cannot be expressed in a policy"
+	tooMany    = "too many distinct paths"
 )
 
 // Add takes an entry.

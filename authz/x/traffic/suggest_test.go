@@ -39,7 +39,7 @@ func TestSuggestPlaces(t *testing.T) {
 	const service = "apiVersion: v1\nkind: Service\nmetadata: {name: cart, namespace: shop}\nspec: {selector: {app.kubernetes.io/name: cart}, ports: [{name: http, port: 80}]}\n---\napiVersion: v1\nkind: Namespace\nmetadata: {name: shop, labels: {%s}}\n"
 	for labels, want := range map[string]string{
 		"istio.io/dataplane-mode: ambient, istio.io/use-waypoint: waypoint": "targetRefs:",
-		"istio-injection: enabled":         "app.kubernetes.io/name: cart\n  rules:\n  # 9 requests of 1 client\n  - from:\n    - source:\n        principals:\n        - cluster.local/ns/a/sa/b\n    to:",
+		"istio-injection: enabled":         "app.kubernetes.io/name: cart\n  rules:\n  # 9 requests from 1 client\n  - from:\n    - source:\n        principals:\n        - cluster.local/ns/a/sa/b\n    to:",
 		"istio.io/dataplane-mode: ambient": "principals:\n        - cluster.local/ns/a/sa/b\n$",
 	} {
 		set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: fmt.Appendf(nil, service, labels)}}, manifest.Options{})

@@ -90,7 +90,7 @@ func (t *table) read(name string, from *bufio.Reader, each func(*Entry)) error {
 		var wrong *csv.ParseError
 		if errors.As(err, &wrong) {
 			t.r.number = wrong.StartLine
-			t.r.unread(fmt.Sprintf("as a table: %v", wrong.Err))
+			t.r.unread(fmt.Sprintf("invalid CSV row: %v", wrong.Err))
 			continue
 		}
 		if err != nil {
@@ -194,7 +194,7 @@ type boundedReader struct {
 
 func (b *boundedReader) Read(p []byte) (int, error) {
 	if b.left <= 0 {
-		return 0, fmt.Errorf("a row of more than %d KiB: a quote is not closed", maxLine>>10)
+		return 0, fmt.Errorf("a row exceeds %d KiB; check for an unclosed quote", maxLine>>10)
 	}
 	n, err := b.from.Read(p[:min(len(p), b.left)])
 	b.left -= n

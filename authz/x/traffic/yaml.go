@@ -15,15 +15,17 @@ import (
 // WriteYAML writes the policies as objects for kubectl, with the evidence of each rule as comments.
 func WriteYAML(w io.Writer, policies []Policy, leftOut map[string]int) error {
 	var b strings.Builder
-	b.WriteString("# What was seen, and nothing else: whatever a client has not done yet is refused. Read it before you apply it.\n")
+	b.WriteString("# These policies allow only the traffic in the log and deny everything else. Review them before " +
+		"you apply them.\n")
 	if slices.ContainsFunc(policies, func(p Policy) bool {
 		return slices.ContainsFunc(p.Rules, func(r Rule) bool { return len(r.Principals) == 0 })
 	}) {
-		b.WriteString("# The log has no client identities, so that rules without from let in EVERYBODY. accessLogFormat can have them: %FILTER_STATE(io.istio.peer_principal:PLAIN)%\n" +
-			"# at a waypoint, %DOWNSTREAM_PEER_URI_SAN% at a sidecar.\n")
+		b.WriteString("# The log has no client identities, so rules without \"from\" allow ALL clients. To log " +
+			"identities, add to accessLogFormat:\n" +
+			"# %FILTER_STATE(io.istio.peer_principal:PLAIN)% for waypoints, %DOWNSTREAM_PEER_URI_SAN% for sidecars.\n")
 	}
 	for _, why := range sortedByCount(leftOut) {
-		fmt.Fprintf(&b, "# Not considered: %s: %s\n", requests(leftOut[why]), why)
+		fmt.Fprintf(&b, "# Skipped %s: %s\n", requests(leftOut[why]), why)
 	}
 	for i := range policies {
 		policies[i].write(&b)
@@ -56,7 +58,7 @@ func requests(n int) string {
 func clients(n int) string {
 	switch n {
 	case 0:
-		return "clients that the log does not name"
+		return "unidentified clients"
 	case 1:
 		return "1 client"
 	}
@@ -67,13 +69,13 @@ func clients(n int) string {
 const rareShown = 20
 
 func (p *Policy) write(b *strings.Builder) {
-	fmt.Fprintf(b, "---\n# Of %s to %s.\n", requests(p.Requests), p.For)
+	fmt.Fprintf(b, "---\n# Generated from %s to %s.\n", requests(p.Requests), p.For)
 	for i, e := range p.Rare {
 		if i == 0 {
-			b.WriteString("# Left out, as too rare:\n")
+			b.WriteString("# Omitted because they are too rare:\n")
 		}
 		if i == rareShown {
-			fmt.Fprintf(b, "#   and %d more of the kind\n", len(p.Rare)-i)
+			fmt.Fprintf(b, "#   and %d more\n", len(p.Rare)-i)
 			break
 		}
 		fmt.Fprintf(b, "#   %s: %s\n", requests(e.Requests), e)
@@ -86,7 +88,8 @@ metadata:
 %sspec:
 `, scalar(p.Service.Name+"-as-seen"), scalar(p.Service.Namespace), p.annotations())
 	if p.Ztunnel {
-		b.WriteString("  # No waypoint leads to the Service, and ztunnels see no HTTP: clients are allowed whatever they ask for.\n")
+		b.WriteString("  # The Service has no waypoint and ztunnel cannot inspect HTTP, so these clients may send " +
+			"any request.\n")
 	}
 	if len(p.Selector) > 0 {
 		b.WriteString("  selector:\n    matchLabels:\n")
@@ -94,12 +97,13 @@ metadata:
 			fmt.Fprintf(b, "      %s: %s\n", scalar(name), scalar(p.Selector[name]))
 		}
 	} else if p.Pods {
-		fmt.Fprintf(b, "  selector: # the log is of the pods' own proxies, which look at no targetRefs\n    matchLabels:\n      app: %s # taken for the label of the Service's pods: see its selector\n", scalar(p.Service.Name))
+		fmt.Fprintf(b, "  selector: # the log is from the pods' own proxies, which ignore targetRefs\n"+
+			"    matchLabels:\n      app: %s # assumed label; compare it with the Service's selector\n", scalar(p.Service.Name))
 	} else {
 		fmt.Fprintf(b, "  targetRefs:\n  - kind: Service\n    group: \"\"\n    name: %s\n", scalar(p.Service.Name))
 	}
 	if len(p.Rules) == 0 {
-		b.WriteString("  rules: [] # nothing was seen often enough: this refuses everything\n")
+		b.WriteString("  rules: [] # no request was frequent enough, so this policy denies everything\n")
 		return
 	}
 	b.WriteString("  rules:\n")
@@ -116,7 +120,8 @@ func (p *Policy) annotations() string {
 	}) {
 		return ""
 	}
-	return "  annotations: {" + lint.DisableAnnotation + ": path-bypass} # notPaths are what others ask for, and these clients did not\n"
+	return "  annotations: {" + lint.DisableAnnotation + ": path-bypass} # notPaths lists paths that only other " +
+		"clients requested\n"
 }
 
 func (e Evidence) String() string {
@@ -134,7 +139,7 @@ func (e Evidence) String() string {
 }
 
 func (r *Rule) write(b *strings.Builder) {
-	fmt.Fprintf(b, "  # %s of %s\n", requests(r.Requests), clients(len(r.Principals)))
+	fmt.Fprintf(b, "  # %s from %s\n", requests(r.Requests), clients(len(r.Principals)))
 	start := "  - "
 	if len(r.Principals) > 0 {
 		b.WriteString("  - from:\n    - source:\n        principals:\n")

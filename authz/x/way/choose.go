@@ -52,12 +52,13 @@ func (f *finder) chosen() (istio.Object, error) {
 		names = append(names, kind+"/"+namespace+"/"+w.Name)
 	}
 	if near := manifest.Nearest(name, f.serviceNames(namespace)); names == nil && near != "" {
-		return o, fmt.Errorf("the input has no %s; it has Service/%s/%s", f.For, namespace, near)
+		return o, fmt.Errorf("%s is not in the input; did you mean Service/%s/%s?", f.For, namespace, near)
 	}
 	if names == nil {
-		return o, fmt.Errorf("the input has no %s, and no other workload of namespace %s; pods are also named by their labels, such as --for Pod/%s/app=%s", f.For, namespace, namespace, name)
+		return o, fmt.Errorf("%s is not in the input, which has no workloads in namespace %s; you can also select "+
+			"pods by label, as in --for Pod/%s/app=%s", f.For, namespace, namespace, name)
 	}
-	return o, fmt.Errorf("the input has no %s; the nearest is %s", f.For, manifest.Closest(kind+"/"+namespace+"/"+name, names))
+	return o, fmt.Errorf("%s is not in the input; did you mean %s?", f.For, manifest.Closest(kind+"/"+namespace+"/"+name, names))
 }
 
 func cmpOr(a, b string) string {
@@ -88,7 +89,7 @@ func (f *finder) misspelt(o istio.Object) error {
 	var names, same []string
 	for _, other := range all {
 		if other.Namespace == o.Namespace && other.Name == o.Name {
-			return fmt.Errorf("the input has no %s; it has %s", manifest.ObjectName(o), manifest.ObjectName(other))
+			return fmt.Errorf("%s is not in the input; did you mean %s?", manifest.ObjectName(o), manifest.ObjectName(other))
 		}
 		if other.Kind == o.Kind {
 			names = append(names, manifest.ObjectName(other))
@@ -106,7 +107,7 @@ func (f *finder) misspelt(o istio.Object) error {
 	} else {
 		near = manifest.Closest(manifest.ObjectName(o), names)
 	}
-	return fmt.Errorf("the input has no %s, and no policy names it; the nearest is %s", manifest.ObjectName(o), near)
+	return fmt.Errorf("%s is not in the input, and no policy targets it; did you mean %s?", manifest.ObjectName(o), near)
 }
 
 // selectedTarget is what policies without targetRefs are for, with what is enforced there.
@@ -120,7 +121,8 @@ func (f *finder) only() (istio.Object, error) {
 	all := f.selected(false)
 	switch {
 	case len(all) == 0:
-		return istio.Object{}, errors.New("no policy of the input is for any of its Services and workloads; say with --for what to decide for")
+		return istio.Object{}, errors.New("no policy applies to any Service or workload in the input; specify a " +
+			"target with --for")
 	case slices.ContainsFunc(all, func(t selectedTarget) bool { return t.enforced != all[0].enforced }):
 		var names []istio.Object
 		for _, t := range all {

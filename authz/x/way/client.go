@@ -40,7 +40,8 @@ func clientOf(set *manifest.Set, called istio.Object, identity string) client {
 	ofGateway := func(name string) client {
 		c := client{gateway: true}
 		if !set.IngressUsesWaypoint(called) {
-			c.around = fmt.Sprintf("%s is that of %s, which goes around waypoints to the pods: label the Service istio.io/ingress-use-waypoint: true", identity, name)
+			c.around = fmt.Sprintf("%s belongs to %s, which bypasses waypoints; to change that, label the Service "+
+				"with istio.io/ingress-use-waypoint: true", identity, name)
 		}
 		return c
 	}
@@ -64,16 +65,17 @@ func clientOf(set *manifest.Set, called istio.Object, identity string) client {
 		}
 	}
 	if len(modes) == 0 && manifest.IsGatewayAccount(account) {
-		return ofGateway("an ingress gateway, by its name,")
+		return ofGateway("an ingress gateway (judging by its name)")
 	}
 	if len(modes) != 1 {
 		return client{}
 	}
 	switch modes[0] {
 	case istio.HasSidecar:
-		return client{sidecar: true, around: fmt.Sprintf("the pods of %s have sidecars, which go around waypoints to the pods", identity)}
+		return client{sidecar: true, around: fmt.Sprintf("the pods of %s have sidecars, which bypass waypoints", identity)}
 	case istio.NotInMesh:
-		return client{outside: true, around: fmt.Sprintf("the pods of %s are not in the mesh: their connections have no identity, and go around waypoints to the pods", identity)}
+		return client{outside: true, around: fmt.Sprintf("the pods of %s are not in the mesh, so their connections "+
+			"have no identity and bypass waypoints", identity)}
 	}
 	return client{}
 }

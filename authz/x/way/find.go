@@ -48,10 +48,10 @@ func Find(set *manifest.Set, o Options) (*Plan, error) {
 		return nil, err
 	}
 	if f.plan.Port != o.Port {
-		f.note("taking port %d, the only one of %s", f.plan.Port, manifest.ObjectName(f.plan.Object))
+		f.note("using port %d, the only port of %s", f.plan.Port, manifest.ObjectName(f.plan.Object))
 	}
 	if asTCP {
-		f.note("port %d of %s is not declared as HTTP: a %s sees no method, path, host or header there", f.plan.Port, manifest.ObjectName(f.plan.Object), f.plan.firstKind())
+		f.note("port %d of %s is not declared as HTTP, so a %s cannot see the method, path, host or headers", f.plan.Port, manifest.ObjectName(f.plan.Object), f.plan.firstKind())
 	}
 	return f.plan, nil
 }
@@ -125,7 +125,8 @@ func (f *finder) service() error {
 			cases[0].Waypoint, _ = f.set.WaypointIn(s.Namespace)
 		}
 		if s.Waypoint != nil || f.set.Named(s.Object) {
-			f.note("%s is headless: its clients dial the pods' own addresses, so policies that name it in targetRefs do not hold, and only a waypoint for workloads is on the way", manifest.ObjectName(s.Object))
+			f.note("%s is headless, so clients connect directly to pod IPs: policies that target the Service do not "+
+				"apply, and only a waypoint for workloads handles the traffic", manifest.ObjectName(s.Object))
 		}
 		f.pods(f.workloadWaypoint(&cases[0].Workload), cases)
 		return nil
@@ -153,9 +154,10 @@ func (f *finder) waypoint() (*Proxy, error) {
 	if svc != nil && f.Waypoint == "" {
 		if why := f.noWaypoint(svc); why != "" {
 			if named {
-				f.note("%s %s, so nobody enforces the policies that name it in targetRefs: label it, or its Namespace, istio.io/use-waypoint", manifest.ObjectName(o), why)
+				f.note("%s %s, so policies that target it are not enforced; check the istio.io/use-waypoint label on "+
+					"it or its Namespace", manifest.ObjectName(o), why)
 			} else if svc.Waypoint != nil {
-				f.note("%s %s: what is for it goes straight to the pods", manifest.ObjectName(o), why)
+				f.note("%s %s, so its traffic goes directly to the pods", manifest.ObjectName(o), why)
 			}
 			return nil, nil
 		}
@@ -173,9 +175,11 @@ func (f *finder) waypoint() (*Proxy, error) {
 	t.TCP = f.TCP
 	switch {
 	case t.Gateway.Name == "" && !named: // whichever waypoint it is, the policies for all of them hold there
-		f.note("taking it that %s uses a waypoint, since a policy is for all waypoints, and the input does not tell whether it has one", manifest.ObjectName(o))
+		f.note("assuming that %s uses a waypoint, because a policy targets all waypoints and the input does not show "+
+			"whether it has one", manifest.ObjectName(o))
 	case t.Gateway.Name == "":
-		f.guessed = fmt.Sprintf("taking it that %s uses a waypoint %s/waypoint, since a policy names it in targetRefs: --waypoint says otherwise", manifest.ObjectName(o), o.Namespace)
+		f.guessed = fmt.Sprintf("assuming that %s uses waypoint %s/waypoint, because a policy targets it; override "+
+			"with --waypoint", manifest.ObjectName(o), o.Namespace)
 	}
 	at := istio.Object{Group: gatewayGroup, Kind: "Gateway", Namespace: cmp.Or(t.Gateway.Namespace, o.Namespace), Name: cmp.Or(t.Gateway.Name, "waypoint")}
 	return &Proxy{Enforcer: istio.ByWaypoint, At: at, Target: t, Port: f.plan.Port, Routes: f.routes(false)}, nil
@@ -194,16 +198,16 @@ func (f *finder) noWaypoint(s *istio.Service) string {
 		if s.WaypointUnknown {
 			return ""
 		}
-		return "uses no waypoint"
+		return "does not use a waypoint"
 	}
 	name := s.Waypoint.Namespace + "/" + s.Waypoint.Name
 	switch g := f.set.Gateway(s.Waypoint.Namespace, s.Waypoint.Name); {
 	case g == nil && !f.set.Mesh.Partial && f.set.HasNamespace(s.Waypoint.Namespace):
-		return "is to use waypoint " + name + ", which is not there"
+		return "is labeled to use waypoint " + name + ", which does not exist"
 	case g != nil && !g.IsWaypoint():
-		return "is to use waypoint " + name + ", which is of class " + g.Class
+		return "is labeled to use waypoint " + name + ", which has class " + g.Class
 	case g != nil && !g.Takes("service"):
-		return "is to use waypoint " + name + ", which is for " + g.For
+		return "is labeled to use waypoint " + name + ", which is labeled istio.io/waypoint-for: " + g.For
 	}
 	return ""
 }

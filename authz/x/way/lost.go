@@ -68,7 +68,7 @@ func Lost(before, after *manifest.Set) ([]Loss, error) {
 func enforcedFor(set *manifest.Set, o istio.Object) (out []istio.Object, err error) {
 	plan, err := Find(set, Options{Choice: manifest.Choice{For: manifest.ObjectName(o)}, Exact: true})
 	if err != nil {
-		return nil, fmt.Errorf("who enforces policies for %s: %w", o, err)
+		return nil, fmt.Errorf("cannot determine which proxies enforce policies for %s: %w", o, err)
 	}
 	add := func(kind, namespace, name string) {
 		if p := (istio.Object{Kind: kind, Namespace: namespace, Name: name}); !slices.Contains(out, p) {

@@ -41,7 +41,8 @@ func (f *finder) workloadWaypoint(w *istio.Workload) []Proxy {
 	}
 	switch g := f.set.Gateway(at.Namespace, at.Name); {
 	case g == nil && w.Labels["istio.io/use-waypoint"] != "" && (f.set.Mesh.Partial || !f.set.HasNamespace(at.Namespace)):
-		f.note("taking it that the waypoint %s/%s is for workloads, since the pods' own label names it: the input does not have it", at.Namespace, at.Name)
+		f.note("assuming that waypoint %s/%s handles workload traffic, because the pods' label refers to it and it "+
+			"is not in the input", at.Namespace, at.Name)
 	case g == nil || !g.IsWaypoint() || !g.Takes("workload"):
 		return nil
 	}
@@ -101,7 +102,7 @@ func (f *finder) podsByName() []podsCase {
 	o := f.plan.Object
 	for _, w := range f.set.Workloads(o.Namespace) {
 		if w.Name == o.Name {
-			f.note("taking it that %s leads to Workload %s/%s: the input does not have the Service", manifest.ObjectName(o), w.Namespace, w.Name)
+			f.note("assuming that %s selects Workload %s/%s, because the Service is not in the input", manifest.ObjectName(o), w.Namespace, w.Name)
 			return []podsCase{{Workload: *w, at: istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name}}}
 		}
 	}

@@ -69,10 +69,11 @@ type Coverage struct {
 }
 
 func (c Coverage) String() string {
-	s := fmt.Sprintf("%d requests; %d of %d alternatives have one that matches, %d of %d clauses one that fails only them",
+	s := fmt.Sprintf("%d requests generated; %d of %d rule alternatives were matched, and %d of %d conditions were "+
+		"tested in isolation",
 		c.Requests, c.Matched, c.Alternatives, c.Isolated, c.Clauses)
 	if c.Truncated {
-		s += "; not everything was tried"
+		s += "; the search was cut short"
 	}
 	return s
 }

@@ -12,8 +12,8 @@ import (
 // Sentence says in one line why a set of policies decided as it did: the policy and rule, the attribute, what the request had and
 // what the rule says.
 //
-//	DENY policy shop/no-admin rules[0] matches: path is "/admin/x", which fits "/admin*"
-//	no ALLOW policy matches (2 rules): nearest is shop/read rules[1]: method is "POST", wanted "GET"
+//	DENY policy shop/no-admin rules[0] matched: path is "/admin/x", which matches "/admin*"
+//	no ALLOW policy matched (2 rules): closest is shop/read rules[1]: method is "POST", expected "GET"
 //
 // It is meant for logs, so it has no line breaks, values are cut short, and those of headers that carry credentials are left out.
 func Sentence(w authz.Why) string {
@@ -21,21 +21,33 @@ func Sentence(w authz.Why) string {
 	p := &w.Policy
 	switch {
 	case p.Matched && p.Reasons != nil:
-		return fmt.Sprintf("%s policy %s matches: %s", action, rule(p), matched(p.Reasons))
+		return fmt.Sprintf("%s policy %s matched: %s", action, rule(p), matched(p.Reasons))
 	case p.Matched && w.Spent == 0:
-		return fmt.Sprintf("%s policy %s matches; it is too large to say in a log by which clause", action, rule(p))
+		return fmt.Sprintf("%s policy %s matched (the rule is too large to explain in the log)", action, rule(p))
 	case p.Matched:
 		return fmt.Sprintf("%s policy %s matches every request", action, rule(p))
 	case w.Policies == 0:
-		return fmt.Sprintf("no %s policy matches: none has a rule that can match", action)
+		return fmt.Sprintf("no %s policy matched: no policy has a rule that can match", action)
 	case p.Reasons == nil:
-		return fmt.Sprintf("no %s policy matches (%s)", action, rules(w.Policies))
+		return fmt.Sprintf("no %s policy matched (%s)", action, rules(w.Policies))
+	case neverMatches(p.Reasons) && !p.Source.IsZero() && p.Action == authz.Allow:
+		// This is the rule that istiod generates for an ALLOW policy without rules.
+		return fmt.Sprintf("no ALLOW policy matched: %s/%s has no rules, so it allows nothing",
+			p.Source.Namespace, p.Source.Name)
+	case neverMatches(p.Reasons):
+		return fmt.Sprintf("no %s policy matched: %s can never match", action, rule(p))
 	case w.Policies == 1:
-		return fmt.Sprintf("no %s policy matches: of %s %s", action, rule(p), missed(p.Reasons))
+		return fmt.Sprintf("no %s policy matched: closest rule is %s: %s", action, rule(p), missed(p.Reasons))
 	case w.Looked < w.Policies:
-		return fmt.Sprintf("no %s policy matches (%s): nearest of the first %d is %s: %s", action, rules(w.Policies), w.Looked, rule(p), missed(p.Reasons))
+		return fmt.Sprintf("no %s policy matched (%s): closest of the first %d is %s: %s", action, rules(w.Policies), w.Looked, rule(p), missed(p.Reasons))
 	}
-	return fmt.Sprintf("no %s policy matches (%s): nearest is %s: %s", action, rules(w.Policies), rule(p), missed(p.Reasons))
+	return fmt.Sprintf("no %s policy matched (%s): closest is %s: %s", action, rules(w.Policies), rule(p), missed(p.Reasons))
+}
+
+// neverMatches reports whether the only reason is a negated "any" clause, which
+// no request can satisfy.
+func neverMatches(reasons []authz.Reason) bool {
+	return len(reasons) == 1 && reasons[0].Attribute == "any"
 }
 
 // Rule names a rule as people write it, shop/read rules[0], out of the name that istiod gave it. Another name is left as it is.
@@ -48,7 +60,7 @@ func Rule(name string, s authz.Source) string {
 
 func rule(p *authz.PolicyExplanation) string {
 	if p.Policy == "" { // see authz.CompileOrdered
-		return "without a name"
+		return "(unnamed)"
 	}
 	return Rule(p.Policy, p.Source)
 }
@@ -68,13 +80,13 @@ func matched(reasons []authz.Reason) string {
 		name, got, wanted := values(r)
 		switch {
 		case got == NotKnown:
-			parts = append(parts, name+" is "+got+" and may be "+wanted)
+			parts = append(parts, name+" is "+got+" and could be "+wanted)
 		case got == wanted:
 			parts = append(parts, name+" is "+got)
 		case strings.HasPrefix(wanted, "not "):
 			parts = append(parts, name+" is "+got+", which is "+wanted)
 		default:
-			parts = append(parts, name+" is "+got+", which fits "+wanted)
+			parts = append(parts, name+" is "+got+", which matches "+wanted)
 		}
 	}
 	return list(parts)
@@ -87,11 +99,11 @@ func missed(reasons []authz.Reason) string {
 		r := &reasons[i]
 		if r.AnyOf != nil {
 			least := slices.MinFunc(r.AnyOf, func(a, b []authz.Reason) int { return len(a) - len(b) })
-			parts = append(parts, missed(least)+" (or else)")
+			parts = append(parts, missed(least)+" (the rule has other alternatives, which did not match either)")
 			continue
 		}
 		name, got, wanted := values(r)
-		parts = append(parts, name+" is "+got+", wanted "+wanted)
+		parts = append(parts, name+" is "+got+", expected "+wanted)
 	}
 	return list(parts)
 }
@@ -101,7 +113,7 @@ const most = 4
 
 func list(parts []string) string {
 	if more := len(parts) - most; more > 0 {
-		parts = append(parts[:most:most], fmt.Sprintf("%d more", more))
+		parts = append(parts[:most:most], fmt.Sprintf("and %d more", more))
 	}
 	return strings.Join(parts, "; ")
 }
@@ -111,9 +123,9 @@ func values(r *authz.Reason) (name, got, wanted string) {
 	name = Attribute(r.Attribute)
 	if header, ok := strings.CutPrefix(r.Attribute, "header "); ok && secret(header) {
 		if r.Got == "absent" {
-			return name, "none", "a value that is not shown here"
+			return name, "missing", "a specific value (redacted)"
 		}
-		return name, "a value that is not shown here", "another"
+		return name, "(redacted)", "a different value"
 	}
 	return name, cut(Got(r.Attribute, r.Got)), cut(Wanted(r.Attribute, r.Wanted))
 }

@@ -37,15 +37,15 @@ func Attribute(name string) string {
 	if claim, ok := strings.CutPrefix(name, "metadata envoy.filters.http.jwt_authn payload."); ok {
 		switch claim {
 		case "iss":
-			return "token's issuer"
+			return "JWT issuer"
 		case "sub":
-			return "token's subject"
+			return "JWT subject"
 		case "aud":
-			return "token's audience"
+			return "JWT audience"
 		case "azp":
-			return "token's presenter"
+			return "JWT presenter"
 		}
-		return "token's claim " + claim
+		return "JWT claim " + claim
 	}
 	if filter, ok := strings.CutPrefix(name, "metadata "); ok {
 		return "metadata of " + filter
@@ -108,7 +108,7 @@ func pattern(kind, value string) string {
 	case kind == "suffix":
 		return strconv.Quote("*" + value)
 	case kind == "containing":
-		return "something with " + strconv.Quote(value) + " in it"
+		return "a value containing " + strconv.Quote(value)
 	case kind == "regex" && value == ".+":
 		return `"*"`
 	case kind == "regex":
@@ -165,13 +165,13 @@ func Got(name, text string) string {
 		case value == "unknown":
 			return NotKnown
 		case strings.Contains(value, " and "):
-			return value + " (every value counts)"
+			return value + " (repeated header; each value is checked)"
 		}
-		return value + " (which can be read in two ways)"
+		return value + " (ambiguous: it has two interpretations)"
 	}
 	switch {
 	case name == "filter state "+authz.PeerPrincipal && text == "absent":
-		return "none (a client without identity)"
+		return "none (the client has no mTLS identity)"
 	case name == "filter state "+authz.PeerPrincipal:
 		return strings.Replace(text, `"`+spiffe, `"`, 1)
 	case text == "absent", text == "unknown", text == `""` && (Attribute(name) == "host" || Attribute(name) == "SNI"):
@@ -181,4 +181,4 @@ func Got(name, text string) string {
 }
 
 // NotKnown is an attribute that was not given and that every request has. An ALLOW does not match it, a DENY does.
-const NotKnown = "not known"
+const NotKnown = "unknown"

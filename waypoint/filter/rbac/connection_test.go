@@ -38,7 +38,7 @@ func TestVerdictOfAConnection(t *testing.T) {
 		{config: `"shadow_rules":{}`, passes: true},
 		{config: port("ALLOW", "80"), passes: true, policy: "shop/port"},
 		{config: port("ALLOW", "80"), wanted: telemetry.WantReasons, passes: true, policy: "shop/port", detail: "port is 80"},
-		{config: port("ALLOW", "90"), policy: telemetry.NoPolicy, detail: "port is 80, wanted 90"},
+		{config: port("ALLOW", "90"), policy: telemetry.NoPolicy, detail: "port is 80, expected 90"},
 		{config: port("DENY", "80"), policy: "shop/port", detail: "port is 80"},
 		{config: port("DENY", "90"), passes: true, policy: telemetry.NoPolicy},
 		{config: port("DENY", "90"), wanted: telemetry.WantReasons, passes: true, policy: telemetry.NoPolicy},

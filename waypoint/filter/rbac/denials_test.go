@@ -94,11 +94,11 @@ func TestDenialsAreTold(t *testing.T) {
 	}
 
 	x := New("POST", "/cart?card=4111", "x-request-id: 42")
-	if got, want := fields(through(x)), `none||ALLOW|denied|no ALLOW policy matches: of shop/read rules[0] method is "POST", wanted "GET"`; got != want {
+	if got, want := fields(through(x)), `none||ALLOW|denied|no ALLOW policy matched: closest rule is shop/read rules[0]: method is "POST", expected "GET"`; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 	x = New("GET", "/admin/x")
-	if got, want := fields(through(x)), `shop/no-admin|2|DENY|denied|DENY policy shop/no-admin rules[2] matches: path is "/admin/x", which fits "/admin*"`; got != want {
+	if got, want := fields(through(x)), `shop/no-admin|2|DENY|denied|DENY policy shop/no-admin rules[2] matched: path is "/admin/x", which matches "/admin*"`; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 	x = New("GET", "/")
@@ -107,7 +107,7 @@ func TestDenialsAreTold(t *testing.T) {
 	}
 	x = New("GET", "/")
 	x.Record.Wanted = telemetry.WantReasons
-	if got, want := fields(through(x)), `shop/read|0|ALLOW|allowed|ALLOW policy shop/read rules[0] matches: method is "GET"`; got != want {
+	if got, want := fields(through(x)), `shop/read|0|ALLOW|allowed|ALLOW policy shop/read rules[0] matched: method is "GET"`; got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 	x = New("GET", "/")
@@ -118,8 +118,8 @@ func TestDenialsAreTold(t *testing.T) {
 
 	lines := l.lines(t)
 	want := []string{
-		`level=INFO msg="request denied" request="POST /cart" host=shop.example source=` + Principal + ` policy=none reason="no ALLOW policy matches: of shop/read rules[0] method is \"POST\", wanted \"GET\"" destination=10.96.0.10:80 request_id=42`,
-		`level=INFO msg="request denied" request="GET /admin/x" host=shop.example source=` + Principal + ` policy=shop/no-admin rule=2 reason="DENY policy shop/no-admin rules[2] matches: path is \"/admin/x\", which fits \"/admin*\"" destination=10.96.0.10:80`,
+		`level=INFO msg="request denied" request="POST /cart" host=shop.example source=` + Principal + ` policy=none reason="no ALLOW policy matched: closest rule is shop/read rules[0]: method is \"POST\", expected \"GET\"" destination=10.96.0.10:80 request_id=42`,
+		`level=INFO msg="request denied" request="GET /admin/x" host=shop.example source=` + Principal + ` policy=shop/no-admin rule=2 reason="DENY policy shop/no-admin rules[2] matched: path is \"/admin/x\", which matches \"/admin*\"" destination=10.96.0.10:80`,
 	}
 	if strings.Join(lines, "\n") != strings.Join(want, "\n") {
 		t.Errorf("log\n%s\nwant\n%s", strings.Join(lines, "\n"), strings.Join(want, "\n"))
@@ -139,7 +139,7 @@ func TestDryRunIsTold(t *testing.T) {
 		t.Errorf("%+v", x.Record.Authz)
 	}
 	if got := strings.Join(l.lines(t), "\n"); !strings.Contains(got, `msg="request would be denied by a dry-run policy" request="GET /"`) ||
-		!strings.Contains(got, `reason="DENY policy shop/no-admin rules[2] matches: method is \"GET\""`) {
+		!strings.Contains(got, `reason="DENY policy shop/no-admin rules[2] matched: method is \"GET\""`) {
 		t.Error(got)
 	}
 	l.count(t, `policy="shop/no-admin",action="DENY",result="denied",enforcement="dry_run"} 1`)
@@ -152,7 +152,7 @@ func TestDeniedConnectionIsTold(t *testing.T) {
 	if f.Connect(c) == nil {
 		t.Fatal("allowed")
 	}
-	const why = `no ALLOW policy matches: of shop/read rules[0] port is 80, wanted 9000`
+	const why = `no ALLOW policy matched: closest rule is shop/read rules[0]: port is 80, expected 9000`
 	if got := fields(&c.Authz); got != "none||ALLOW|denied|"+why {
 		t.Error(got)
 	}

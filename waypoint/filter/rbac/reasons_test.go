@@ -33,8 +33,8 @@ func denyingGet(t *testing.T, headers int) *authz.PolicySet {
 // A reason looks at a thousand clauses at most, and at no more than there is time for. With fewer than it needs, it only names the policy.
 func TestLimitsOfAReason(t *testing.T) {
 	const (
-		named     = "DENY policy p matches; it is too large to say in a log by which clause"
-		explained = `DENY policy p matches: method is "GET"`
+		named     = "DENY policy p matched (the rule is too large to explain in the log)"
+		explained = `DENY policy p matched: method is "GET"`
 	)
 	at := time.Unix(1, 0)
 	q := ofRequest(filtertest.New("GET", "/"))

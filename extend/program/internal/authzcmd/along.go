@@ -81,7 +81,8 @@ func (q *question) rewritten(c *cobra.Command, called istio.Object) ([]string, e
 		if err != nil {
 			return nil, err
 		}
-		out = append(out, fmt.Sprintf("this is the answer for requests from inside of the mesh. Of those that come by gateway %s, %s (%s) rewrites path and host, so that policies see path %s and host %s: then it is %s",
+		out = append(out, fmt.Sprintf("this decision is for requests from inside the mesh. For requests through "+
+			"gateway %s, %s (%s) rewrites the request to path %s and host %s, and the decision is %s",
 			strings.Join(r.Gateways, " or "), r.Name, r.Place, path, cmp.Or(host, "none"), one(all).Verdict))
 	}
 	return out, nil
@@ -116,7 +117,7 @@ func (q *question) askProxy(c *cobra.Command, plan *way.Plan, p *way.Proxy, firs
 	}
 	a.as.subject, a.as.Query = s, p.Sees(q.Query)
 	if a.as.Path != q.Path || a.as.Host != q.Host {
-		s.notes = append(s.notes, fmt.Sprintf("a route rewrites the request on its way: %s sees path %s and host %s", p, a.as.Path, cmp.Or(a.as.Host, "none")))
+		s.notes = append(s.notes, fmt.Sprintf("a route rewrites the request, so %s sees path %s and host %s", p, a.as.Path, cmp.Or(a.as.Host, "none")))
 	}
 	var err error
 	if a.result, err = a.as.ask(c); err != nil {
@@ -180,9 +181,9 @@ func one(all []answered) *result {
 		o := &all[i]
 		if d := o.decider(); d.Verdict != out.Verdict || (d.Custom == nil) != (out.Custom == nil) {
 			out = result{Verdict: depends, For: first.For, Request: first.Request}
-			out.Because = "the input does not tell who enforces the policies, and the answer is not the same for all that is possible"
+			out.Because = "the decision depends on which proxies enforce the policies, and the input does not show that"
 			if o.byPod {
-				out.Because = "the policies are not the same for all pods"
+				out.Because = "the decision differs between pods"
 			}
 			break
 		}
@@ -201,9 +202,11 @@ func one(all []answered) *result {
 	switch {
 	case all[0].byPod:
 	case out.Verdict == depends:
-		out.Notes = append(out.Notes, "add the Service, its Namespace and its pods to the input; or say how the pods take part in the mesh: --pods ambient or --pods sidecar")
+		out.Notes = append(out.Notes, "add the Service, its Namespace and its pods to the input, or set the data "+
+			"plane mode with --pods ambient or --pods sidecar")
 	case len(all) > 1:
-		out.Notes = append(out.Notes, fmt.Sprintf("the input does not tell who enforces the policies; the answer is the same for all of the %d possibilities", len(all)))
+		out.Notes = append(out.Notes, fmt.Sprintf("the input does not show which proxies enforce the policies, but "+
+			"the decision is the same in all %d cases", len(all)))
 	}
 	return &out
 }

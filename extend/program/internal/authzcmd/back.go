@@ -36,7 +36,7 @@ func (v *converter) back(cmd *cobra.Command, set *manifest.Set) error {
 		}
 	}
 	if len(chains) == 0 {
-		return errors.New("no filter chain with an RBAC filter fits: there is no policy in it")
+		return errors.New("no policies found: none of the selected filter chains has an RBAC filter")
 	}
 	all := recoverPolicies(chains)
 	if v.output == "json" {
@@ -118,12 +118,13 @@ func writeChains(w io.Writer, chains []*manifest.Chain) {
 			case f.HTTP != nil && f.HTTP.GetRules() != nil && len(f.HTTP.GetRules().GetPolicies()) == 0,
 				f.Network != nil && f.Network.GetRules() != nil && len(f.Network.GetRules().GetPolicies()) == 0:
 				if rules := append(rbacFilters(c), reverse.Filter{}); rules[0].Rules.GetAction() == rbacv3.RBAC_ALLOW {
-					fmt.Fprintln(w, "#     everything is denied: there is an ALLOW policy, and none of its rules can match TCP")
+					fmt.Fprintln(w, "#     denies all connections: an ALLOW policy applies, but none of its rules "+
+						"can match TCP")
 				}
 			case strings.HasSuffix(f.Type, ".ext_authz.v3.ExtAuthz"):
-				fmt.Fprintln(w, "#     has external authorization, which comes from MeshConfig.extensionProviders")
+				fmt.Fprintln(w, "#     uses external authorization, configured in MeshConfig.extensionProviders")
 			case strings.HasSuffix(f.Type, ".jwt_authn.v3.JwtAuthentication"):
-				fmt.Fprintln(w, "#     checks JSON web tokens, which comes from RequestAuthentication (not converted)")
+				fmt.Fprintln(w, "#     validates JWTs, configured by RequestAuthentication (not converted)")
 			}
 		}
 	}
@@ -137,13 +138,14 @@ func (r *recovered) write(w io.Writer) error {
 	}
 	fmt.Fprintf(w, "# From %s\n", strings.Join(names, "\n#  and "))
 	if len(r.other) > 0 {
-		fmt.Fprintf(w, "# In these it has other rules, as if it had been changed between pushes: %s\n", strings.Join(r.other, ", "))
+		fmt.Fprintf(w, "# The policy has different rules in these chains, possibly because it changed between "+
+			"pushes: %s\n", strings.Join(r.other, ", "))
 	}
 	if r.Problem != "" {
 		return r.writeComment(w)
 	}
 	if r.TCP {
-		fmt.Fprintln(w, "# It comes from TCP chains alone: what it says of HTTP is not in them.")
+		fmt.Fprintln(w, "# The policy was found only in TCP chains, so any HTTP conditions are missing.")
 	}
 	object, err := r.object()
 	if err != nil {
@@ -159,7 +161,7 @@ func (r *recovered) write(w io.Writer) error {
 
 func (r *recovered) writeComment(w io.Writer) error {
 	name := strings.TrimPrefix(r.Namespace+"/"+r.Name, "/")
-	fmt.Fprintf(w, "# %s (%s) cannot be written as an AuthorizationPolicy: %s. Its rules:\n", name, r.Spec.GetAction(), r.Problem)
+	fmt.Fprintf(w, "# %s (%s) cannot be converted to an AuthorizationPolicy: %s. Its RBAC rules:\n", name, r.Spec.GetAction(), r.Problem)
 	rules := map[string]json.RawMessage{}
 	for name, p := range r.RBAC {
 		raw, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(p)
@@ -271,7 +273,8 @@ func writeRecoveredJSON(w io.Writer, all []*recovered) error {
 	var problems []error
 	for _, r := range all {
 		if r.Problem != "" {
-			problems = append(problems, fmt.Errorf("%s/%s cannot be written as an AuthorizationPolicy: %s (-o yaml shows its rules)", r.Namespace, r.Name, r.Problem))
+			problems = append(problems, fmt.Errorf("%s/%s cannot be converted to an AuthorizationPolicy: %s (use -o "+
+				"yaml to see its RBAC rules)", r.Namespace, r.Name, r.Problem))
 			continue
 		}
 		object, err := r.object()

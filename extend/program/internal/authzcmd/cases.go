@@ -27,33 +27,37 @@ func testCommand() *cobra.Command {
 	var r casesRun
 	c := &cobra.Command{
 		Use:   "test -f <files> <cases.yaml>…",
-		Short: "Try a table of cases, and say which rules no case hits",
-		Long: `Try a table of cases: who asks for what, what is to come of it, and by which policy.
+		Short: "Run test cases against policies and report rule coverage",
+		Long: `Run test cases against policies, and report the rules that no case covers. Each
+case specifies clients, requests and the expected decision:
 
   defaults: {for: Service/shop/cart, host: cart, port: 80}
   clients:
     web: cluster.local/ns/shop/sa/web
   cases:
   - name: shoppers read their cart
-    from: [web]                     # each client with each operation
+    from: [web]                     # every client is tested with every request
     to: [GET /cart, HEAD /cart]
-    expect: allow                   # allow, deny or ask (an extension provider)
-    by: shop/readers                # optional: namespace/name, namespace/name[rule], or none
+    expect: allow                   # allow, deny or ask (a CUSTOM policy matches)
+    by: shop/readers                # optional: namespace/name, namespace/name[rule] or none
   - name: a table
     to:       [GET /cart, POST /cart]
     expect:
       web:    [allow,     deny]
       nobody: deny                  # the client without an identity
 
-Fields of a request, in defaults, a case, an entry of from, an entry of to: source, sourceIp, remoteIp, jwt (claims), method, path,
-host, scheme, headers, port, destinationIp, sni, tcp, metadata; and in defaults and cases for.
+You can set these request fields in "defaults", in a case, or in an entry of
+"from" or "to": source, sourceIp, remoteIp, jwt (claims), method, path, host,
+scheme, headers, port, destinationIp, sni, tcp and metadata. Set the target with
+"for" in "defaults" or in a case.
 
-Exit code: 0 all passed, 1 some failed or too little is covered, 2 the input or the table is wrong.`,
+Exit codes: 0 if all cases pass, 1 if a case fails or coverage is below
+--min-coverage, 2 if the input or a test file is invalid.`,
 		Example: `  waypoint authz test -f policies/ cases.yaml
   waypoint authz test -f policies/ --junit report.xml --min-coverage 90 tests/*.yaml`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return errors.New("no cases: name one or more files with tables of cases, and the policies with -f: waypoint authz test -f policies/ cases.yaml")
+				return errors.New("no test files specified; usage: waypoint authz test -f policies/ cases.yaml")
 			}
 			return nil
 		},
@@ -63,14 +67,16 @@ Exit code: 0 all passed, 1 some failed or too little is covered, 2 the input or 
 	r.choice.flags(c)
 	c.Flags().StringVar(&r.mode, "path-normalization", "", modeHelp)
 	c.Flags().StringVar(&r.pods, "pods", "", podsHelp)
-	c.Flags().StringVar(&r.junit, "junit", "", "file to write the outcomes to, in JUnit's XML")
-	c.Flags().Float64Var(&r.minCoverage, "min-coverage", 0, "fail if fewer percent of the rules' alternatives are hit")
+	c.Flags().StringVar(&r.junit, "junit", "", "write the results to this file as JUnit XML")
+	c.Flags().Float64Var(&r.minCoverage, "min-coverage", 0, "fail if the cases cover less than this percentage of "+
+		"the rule alternatives")
 	return c
 }
 
-const podsHelp = "ambient or sidecar: how pods take part in the mesh where the input does not tell"
+const podsHelp = "data plane mode of pods that the input does not describe: ambient or sidecar"
 
-const modeHelp = "NONE, BASE, MERGE_SLASHES or DECODE_AND_MERGE_SLASHES; by default MeshConfig's, else BASE"
+const modeHelp = "path normalization: NONE, BASE, MERGE_SLASHES or DECODE_AND_MERGE_SLASHES (default: from " +
+	"MeshConfig, or BASE)"
 
 func (r *casesRun) run(cmd *cobra.Command, files []string) error {
 	if err := r.read(); err != nil {
@@ -110,7 +116,7 @@ func (r *casesRun) run(cmd *cobra.Command, files []string) error {
 	}
 	switch covered := result.Coverage.Percent(); {
 	case covered < r.minCoverage:
-		fmt.Fprintf(cmd.ErrOrStderr(), "coverage of %.0f %% is below --min-coverage %g\n", covered, r.minCoverage)
+		fmt.Fprintf(cmd.ErrOrStderr(), "coverage of %.0f%% is below --min-coverage %g\n", covered, r.minCoverage)
 		return exit(exitDenied)
 	case result.Failed() > 0:
 		return exit(exitDenied)

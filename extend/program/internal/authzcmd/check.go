@@ -15,24 +15,27 @@ func checkCommand() *cobra.Command {
 	var q question
 	c := &cobra.Command{
 		Use:   "check -f <files> [--source …] [--method …] [--path …]",
-		Short: "Say whether a request is allowed, and by which policy",
-		Long: `Say whether a request is allowed, and by which policy. All proxies between client and service are asked, each with what it sees: the waypoint, and the
-ztunnel, sidecar or gateway in front of the pods.
+		Short: "Check whether policies allow a request",
+		Long: `Check whether a request is allowed, and print the policy that decides. The
+request is evaluated at every proxy on its path: the waypoint, and the ztunnel,
+sidecar or gateway.
 
-Exit code: 0 allowed, 1 denied, 2 if nothing can be said: something is wrong (standard error tells), or the answer depends on what the input does not have.
+If a CUSTOM policy matches, ALLOW means only that the other policies allow the
+request; the extension provider can still deny it. Attributes that you do not
+specify are treated as missing, and a note lists those that the policies use.
 
-Where a policy with action CUSTOM matches, its extension provider has the last word: allowed then means that the other
-policies allow it. What a policy asks about and you did not give counts as not there, and is named.`,
-		Example: `  # May web POST an order?
+Exit codes: 0 if the request is allowed, 1 if it is denied, 2 on an error or if
+the input is not enough to decide.`,
+		Example: `  # Check whether web can POST an order
   waypoint authz check -f policies/ --source cluster.local/ns/shop/sa/web --method POST --path /orders
 
-  # One of several Services, a port, a header with two values
+  # Select a Service and port, and send a repeated header
   waypoint authz check -f policies/ --for Service/shop/cart --port 8080 --header 'x-team: a' --header 'x-team: b'
 
-  # With a token's claims
+  # Check a request with JWT claims
   waypoint authz check -f policies/ --path /me --jwt '{"iss": "https://issuer.example", "sub": "ann", "groups": ["admin"]}'
 
-  # As the running waypoint is configured
+  # Check against the configuration of a running waypoint
   istioctl proxy-config listener deploy/waypoint -n shop -o json | waypoint authz check -f - --for Service/shop/cart --port 80 --path /`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -80,17 +83,19 @@ func (q *question) each(cmd *cobra.Command, versions []manifest.Version) error {
 		if errs[0] != nil {
 			return errs[0]
 		}
-		results[0].Notes = append(results[0].Notes, fmt.Sprintf("objects have up to %d versions, and the answer is the same with each", len(versions)))
+		results[0].Notes = append(results[0].Notes, fmt.Sprintf("the input has %d variants, and the decision is the "+
+			"same for all of them", len(versions)))
 		return results[0].finish(cmd, q.output, writeCheck)
 	}
 	if q.output == "json" {
-		return errors.New("the input has objects in several versions, and the answer is not the same: choose one with --variant for -o json")
+		return errors.New("the decision differs between the variants of the input; -o json requires you to choose " +
+			"one with --variant")
 	}
 	codes := map[int]bool{}
 	for i, v := range versions {
 		fmt.Fprintf(cmd.OutOrStdout(), "with %s:\n", v.Folder)
 		if errs[i] != nil {
-			fmt.Fprintf(cmd.OutOrStdout(), "no answer: %v\n", errs[i])
+			fmt.Fprintf(cmd.OutOrStdout(), "error: %v\n", errs[i])
 			codes[exitError] = true
 			continue
 		}
@@ -168,7 +173,7 @@ func writePossibilities(w io.Writer, r *result) {
 
 func writeNearest(w io.Writer, indent string, n *policyResult) {
 	if n != nil {
-		fmt.Fprintf(w, "%snearest: %s", indent, n.short())
+		fmt.Fprintf(w, "%sclosest rule: %s", indent, n.short())
 		for i, reason := range n.Reasons {
 			if i > 0 {
 				fmt.Fprint(w, ";")
@@ -185,9 +190,9 @@ func writeNearest(w io.Writer, indent string, n *policyResult) {
 func writeBeside(w io.Writer, r *result) {
 	if c := r.Custom; c != nil {
 		if r.Verdict == "ALLOW" {
-			fmt.Fprintf(w, "  but extension provider %q has the last word: CUSTOM policy %s matches\n", c.Provider, c.short())
+			fmt.Fprintf(w, "  extension provider %q makes the final decision: CUSTOM policy %s matches\n", c.Provider, c.short())
 		} else {
-			fmt.Fprintf(w, "  extension provider %q is asked first: CUSTOM policy %s matches\n", c.Provider, c.short())
+			fmt.Fprintf(w, "  extension provider %q is called first: CUSTOM policy %s matches\n", c.Provider, c.short())
 		}
 	}
 	if r.Audit != nil {
@@ -199,15 +204,18 @@ func writeBeside(w io.Writer, r *result) {
 		case d.Policy != nil:
 			fmt.Fprintf(w, "  dry run: would be %s by %s\n", d.Verdict, d.Policy)
 		case d.Verdict == "DENY":
-			fmt.Fprintln(w, "  dry run: would be DENY, since no dry-run ALLOW policy matches")
+			fmt.Fprintln(w, "  dry run: would be DENY because no dry-run ALLOW policy matches")
 		}
 	}
 }
 
 // String says why a condition does not hold, in one line.
 func (r *reason) String() string {
+	if r.Attribute == ruleCount {
+		return noRules
+	}
 	if r.AnyOf == nil {
-		return fmt.Sprintf("%s is %s, wanted %s", r.Attribute, r.Got, r.Wanted)
+		return fmt.Sprintf("%s is %s, expected %s", r.Attribute, r.Got, r.Wanted)
 	}
 	s := "one of ("
 	for i, alternative := range r.AnyOf {

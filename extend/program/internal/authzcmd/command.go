@@ -7,20 +7,24 @@ import (
 	"syscall"
 
 	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/extend/program/internal/complete"
 )
 
 // Command is waypoint authz.
 func Command() *cobra.Command {
 	c := &cobra.Command{
 		Use:   "authz",
-		Short: "Check, explain, test and compare AuthorizationPolicy without a cluster",
-		Long: `Decide what Istio's AuthorizationPolicy objects do with a request, and say why, from files alone: no cluster, no proxy.
+		Short: "Check, test, lint and compare AuthorizationPolicies without a cluster",
+		Long: `Evaluate Istio AuthorizationPolicies from files, without a cluster or a proxy.
 
-Every verb reads the same input (-f, repeatable; but for test and diff -f may be left out): YAML or JSON files, directories with their subdirectories, "-" for standard
-input, kubectl get -o yaml lists, and for check, explain and convert also Envoy's config_dump and
-istioctl proxy-config listener -o json.
+The subcommands read YAML or JSON manifests from files, directories (recursively)
+or standard input ("-"), including the output of "kubectl get -o yaml". The
+check, explain and convert subcommands also accept an Envoy config_dump or the
+output of "istioctl proxy-config listener -o json".
 
-A verdict is that of the whole way to a Service, a ServiceEntry or a Gateway: waypoint, ztunnel, sidecar or gateway, whoever enforces a policy.`,
+A decision covers every proxy that enforces a policy on the request path: the
+waypoint, ztunnel, sidecar or gateway.`,
 		Example: `  waypoint authz check -f policies/ --source cluster.local/ns/shop/sa/web --method POST --path /orders
   kubectl get authorizationpolicies,services,gateways,namespaces -A -o yaml | waypoint authz explain -f - --for Service/shop/cart --path /
   istioctl proxy-config listener deploy/waypoint -o json | waypoint authz convert -f -`,
@@ -32,8 +36,38 @@ A verdict is that of the whole way to a Service, a ServiceEntry or a Gateway: wa
 			collectSeldom(700 << 20)
 		},
 	}
-	c.AddCommand(checkCommand(), explainCommand(), convertCommand(), testCommand(), diffCommand(), lintCommand(), replayCommand(), suggestCommand())
+	for _, group := range []struct {
+		title    string
+		commands []*cobra.Command
+	}{
+		{"Evaluate a request", []*cobra.Command{checkCommand(), explainCommand()}},
+		{"Review policies", []*cobra.Command{testCommand(), lintCommand(), diffCommand()}},
+		{"Work with access logs", []*cobra.Command{replayCommand(), suggestCommand()}},
+		{"Work with Envoy configuration", []*cobra.Command{convertCommand()}},
+	} {
+		c.AddGroup(&cobra.Group{ID: group.title, Title: group.title + ":"})
+		for _, sub := range group.commands {
+			sub.GroupID = group.title
+			completeSharedFlags(sub)
+			c.AddCommand(sub)
+		}
+	}
 	return c
+}
+
+// completeSharedFlags registers value completion for the flags that several
+// subcommands have in common.
+func completeSharedFlags(c *cobra.Command) {
+	for flag, values := range map[string][]string{
+		"pods":               {"ambient", "sidecar"},
+		"path-normalization": {"NONE", "BASE", "MERGE_SLASHES", "DECODE_AND_MERGE_SLASHES"},
+		"scheme":             {"http", "https"},
+		"method":             {"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"},
+	} {
+		if c.Flags().Lookup(flag) != nil {
+			complete.Values(c, flag, values...)
+		}
+	}
 }
 
 // collectSeldom has garbage collected less often than Go does by default: most of what a command makes it needs to its end, and going through it again and

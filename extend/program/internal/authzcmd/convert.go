@@ -19,6 +19,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/way"
+	"github.com/gowaypoint/gowaypoint/extend/program/internal/complete"
 )
 
 // converter is the verb convert.
@@ -33,16 +34,19 @@ func convertCommand() *cobra.Command {
 	var v converter
 	c := &cobra.Command{
 		Use:   "convert -f <files>",
-		Short: "Turn policies into Envoy's filters, and Envoy's filters back into policies",
-		Long: `Turn policies into Envoy's filters, and Envoy's filters back into policies.
+		Short: "Convert policies to Envoy filters, or Envoy filters to policies",
+		Long: `Convert policies to Envoy filters, or Envoy filters back to policies.
 
-With AuthorizationPolicy and RequestAuthentication objects as input: the filters that istiod makes of them for each target (or
-the one that --for names), as JSON, or with -o yaml as YAML, for an HTTP chain, or with --tcp for a TCP chain.
+Given AuthorizationPolicy and RequestAuthentication resources, the command prints
+the filters that istiod generates for each target, or for the target in --for.
+It prints HTTP filters by default, and network filters with --tcp.
 
-With Envoy's config_dump or istioctl proxy-config listener -o json as input, or what convert printed: the AuthorizationPolicy
-objects that the RBAC filters were made of, as YAML, or with -o json as a List. Each is converted once more, and only printed
-as an object if that gives the same RBAC. What cannot be a policy is printed as a comment. RBAC does not tell what a policy was
-attached to: targetRefs are those of the Service whose filter chain it stands in.`,
+Given an Envoy config_dump, the output of "istioctl proxy-config listener -o
+json" or its own earlier output, the command reconstructs the
+AuthorizationPolicies. It prints a policy only if that policy converts back to
+the same RBAC rules. Other rules are printed as comments. RBAC rules do not record
+a policy's target, so targetRefs names the Service whose filter chain contains
+the rules.`,
 		Example: `  waypoint authz convert -f policies/ --for Service/shop/cart
   waypoint authz convert -f policies/ --tcp -o yaml
   istioctl proxy-config listener deploy/waypoint -n shop -o json | waypoint authz convert -f -`,
@@ -54,14 +58,16 @@ attached to: targetRefs are those of the Service whose filter chain it stands in
 	}
 	v.input.flags(c)
 	v.choice.flags(c)
-	c.Flags().StringVar(&v.chain, "chain", "", "one filter chain of a config_dump, by its name or a part of it")
-	c.Flags().StringVarP(&v.output, "output", "o", "", "json (default for filters) or yaml (default for policies)")
+	c.Flags().StringVar(&v.chain, "chain", "", "filter chain to use from a config_dump, by full or partial name")
+	c.Flags().StringVarP(&v.output, "output", "o", "", "output format: json (default for filters) or yaml (default "+
+		"for policies)")
+	complete.Values(c, "output", "json", "yaml")
 	return c
 }
 
 func (v *converter) run(cmd *cobra.Command) error {
 	if v.output != "" && v.output != "json" && v.output != "yaml" {
-		return fmt.Errorf("--output: %q; want json or yaml", v.output)
+		return fmt.Errorf("invalid --output %q: must be json or yaml", v.output)
 	}
 	if err := v.read(); err != nil {
 		return err
@@ -74,10 +80,10 @@ func (v *converter) run(cmd *cobra.Command) error {
 		return v.back(cmd, set)
 	}
 	if v.chain != "" {
-		return errors.New("--chain: the input has no filter chains")
+		return errors.New("--chain requires an input with Envoy filter chains")
 	}
 	if len(set.Policies)+len(set.Authentications) == 0 {
-		return errors.New("the input has neither AuthorizationPolicy, nor RequestAuthentication, nor filter chains")
+		return errors.New("no AuthorizationPolicy, RequestAuthentication or Envoy filter chain found in the input")
 	}
 	out, err := v.forward(cmd, set)
 	if err != nil {
@@ -153,7 +159,8 @@ func (v *converter) forward(cmd *cobra.Command, set *manifest.Set) ([]converted,
 		}
 	}
 	if len(out) == 0 {
-		return nil, errors.New("no Envoy enforces any of these policies: a ztunnel, which reads them as they are, is none")
+		return nil, errors.New("no Envoy filters to print: no waypoint, sidecar or gateway enforces these policies, " +
+			"and ztunnel does not use Envoy filters")
 	}
 	return out, nil
 }
@@ -196,7 +203,8 @@ func (v *converter) filters(set *manifest.Set, target *manifest.Target) (*conver
 			between = append(between, f)
 			for _, p := range jwt.Config.GetProviders() {
 				if p.GetRemoteJwks() != nil {
-					out.Notes = []string{"keys at a jwksUri are left to Envoy to fetch; istiod fetches them itself unless it is told otherwise, and sends them along"}
+					out.Notes = []string{"this output makes Envoy fetch the keys from jwksUri; by default, istiod " +
+						"fetches them itself and sends them inline"}
 				}
 			}
 		}

@@ -22,6 +22,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/authz/x/way"
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
+	"github.com/gowaypoint/gowaypoint/extend/program/internal/complete"
 )
 
 // diffRun is one run of waypoint authz diff.
@@ -49,33 +50,39 @@ func diffCommand() *cobra.Command {
 	var r diffRun
 	c := &cobra.Command{
 		Use:   "diff <old> <new>",
-		Short: "Find requests whose verdict changes from one set of policies to another",
-		Long: `Find requests whose verdict changes from one set of policies to another.
+		Short: "Find requests whose decision changes between two sets of policies",
+		Long: `Find requests whose decision changes between two sets of policies.
 
-Requests are made from the constants of both sets, so that they lie on both sides of every boundary that a rule draws, and both
-sets are asked. One line stands for all requests that change for the same reasons, with the simplest of them and the command
-that asks for it. What opens comes first. It is a search, not a proof: that nothing is found does not mean that nothing changes.
+The command generates requests from the values in both sets, including requests
+that only just match or miss each rule, and evaluates them against both. Requests
+that change for the same reason are reported once, with the simplest example and
+a command that reproduces it. Newly allowed requests are listed first.
 
-Exit code: 0 no change found, 1 some found, 2 the input is wrong.`,
+This is a search, not a proof, so it can miss changes.
+
+Exit codes: 0 if no change is found, 1 if a change is found, 2 if the input is
+invalid.`,
 		Example: `  waypoint authz diff policies.old/ policies/
   git show main:policies.yaml | waypoint authz diff - policies.yaml --for Service/shop/cart`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) != 2 {
-				return errors.New("want two files or directories: the policies before and after")
+				return errors.New("expected two arguments: the old and the new policies, each a file or directory")
 			}
 			return nil
 		},
 		RunE: r.run,
 	}
 	r.input.flags(c)
-	if err := c.Flags().MarkHidden("file"); err != nil { // the two arguments are the input
+	if err := c.Flags().MarkHidden("filename"); err != nil { // the two arguments are the input
 		panic(err)
 	}
 	r.choice.flags(c)
 	c.Flags().StringVar(&r.mode, "path-normalization", "", modeHelp)
 	c.Flags().StringVar(&r.pods, "pods", "", podsHelp)
-	c.Flags().IntVar(&r.limit, "limit", witness.DefaultLimit, "requests to try for each target")
-	c.Flags().StringVarP(&r.output, "output", "o", "text", "text, json, or markdown for the comment on a change")
+	c.Flags().IntVar(&r.limit, "limit", witness.DefaultLimit, "maximum number of requests to generate per target")
+	c.Flags().StringVarP(&r.output, "output", "o", "text", "output format: text, json or markdown (for a pull "+
+		"request comment)")
+	complete.Values(c, "output", "text", "json", "markdown")
 	return c
 }
 
@@ -90,11 +97,11 @@ type difference struct {
 func (r *diffRun) run(cmd *cobra.Command, args []string) error {
 	switch {
 	case r.output != "text" && r.output != "json" && r.output != "markdown":
-		return fmt.Errorf("--output: %q; want text, json or markdown", r.output)
+		return fmt.Errorf("invalid --output %q: must be text, json or markdown", r.output)
 	case r.limit < 1:
-		return fmt.Errorf("--limit: %d; want 1 at least", r.limit)
+		return fmt.Errorf("invalid --limit %d: must be at least 1", r.limit)
 	case len(r.files) > 0:
-		return errors.New("-f: diff takes its two inputs as arguments: diff <old> <new>")
+		return errors.New("diff does not accept -f; pass the inputs as arguments: diff <old> <new>")
 	}
 	if err := r.read(); err != nil {
 		return err
@@ -170,7 +177,8 @@ func (r *diffRun) pairs(cmd *cobra.Command, sides [2][]manifest.Version) []versi
 			at := slices.IndexFunc(other, func(o manifest.Version) bool { return within(1-i, o) == within(i, v) })
 			if at >= 0 && i == 1 || at < 0 && len(other) > 1 {
 				if at < 0 && len(side) > 1 {
-					fmt.Fprintf(cmd.ErrOrStderr(), "note: %s is a version that only one of the two inputs has, and is not compared\n", v.Folder)
+					fmt.Fprintf(cmd.ErrOrStderr(), "note: variant %s exists in only one of the two inputs and was "+
+						"not compared\n", v.Folder)
 				}
 				continue // it is there, or comes with each of the other's
 			}
@@ -206,13 +214,14 @@ func (r *diffRun) each(cmd *cobra.Command, pairs []versionPair) error {
 		} else {
 			all = append(all, one)
 		}
-		one.folders = append(one.folders, cmp.Or(pair.folder, "the files as they are"))
+		one.folders = append(one.folders, cmp.Or(pair.folder, "the base files"))
 	}
 	if some := slices.DeleteFunc(slices.Clone(all), func(o *compared) bool { return o.code != exitDenied }); len(some) > 0 {
 		all = some
 	}
 	if len(all) > 1 && r.output == "json" {
-		return errors.New("the inputs have objects in several versions, and not the same is found for each: choose one with --variant for -o json")
+		return errors.New("the results differ between the variants of the input; -o json requires you to choose one " +
+			"with --variant")
 	}
 	for _, one := range all {
 		if r.output != "json" && len(pairs) > 1 {
@@ -290,7 +299,8 @@ func (r *diffRun) targets() ([]string, error) {
 				return nil, noPolicies(set, "diff")
 			}
 		}
-		return nil, errors.New("no policy of either input is for any of its Services and workloads: say with --for what to compare for, such as --for Service/default/helloworld")
+		return nil, errors.New("no policy in either input applies to any of its Services or workloads; specify a " +
+			"target such as --for Service/default/helloworld")
 	}
 	slices.Sort(out)
 	return slices.Compact(out), nil
@@ -322,7 +332,7 @@ func (r *diffRun) compare() ([]*difference, error) {
 			name, tcp, key, same, err := k.target, k.tcp, k.key, k.same, k.err
 			sides, o := r.sides(name, tcp)
 			if err != nil && r.For == "" && !errors.As(err, new(manifest.Errors)) {
-				r.unclear = append(r.unclear, fmt.Sprintf("%s is not compared: %v", name, err))
+				r.unclear = append(r.unclear, fmt.Sprintf("%s was not compared: %v", name, err))
 				continue
 			}
 			if err != nil {

@@ -35,14 +35,14 @@ func (r *diffRun) writeMarkdown(w io.Writer, found []*difference) {
 			}
 		}
 	}
-	fmt.Fprintln(w, "## What these policies change")
+	fmt.Fprintln(w, "## Authorization changes")
 	if len(gains)+len(losses)+len(others) == 0 {
-		fmt.Fprintln(w, "\nNo request was found whose verdict changes.")
+		fmt.Fprintln(w, "\nNo decision changes were found.")
 	}
 	for _, part := range []struct {
 		title string
 		rows  []changeRow
-	}{{"Gains access", gains}, {"Loses access", losses}, {"Is decided by somebody else", others}} {
+	}{{"Gains access", gains}, {"Loses access", losses}, {"Extension provider changes", others}} {
 		writeRows(w, part.title, part.rows)
 	}
 	effect := map[string]bool{}
@@ -62,24 +62,25 @@ func (r *diffRun) writeMarkdown(w io.Writer, found []*difference) {
 	}
 	for _, what := range order {
 		if !effect[what] {
-			what += "; no verdict was found that changes by it"
+			what += ", but no decision changes were found for it"
 		}
 		fmt.Fprintf(w, "* %s\n", what)
 	}
 	for _, what := range notCompared {
 		fmt.Fprintf(w, "* %s\n", plainMarkdown(what))
 	}
-	fmt.Fprintln(w, "\nRequests were made from the constants of both sets and put to all proxies on their way: a search, not a proof.")
+	fmt.Fprintln(w, "\nRequests were generated from the values in both policy sets and evaluated at every proxy on "+
+		"their path. This is a search, not a proof.")
 }
 
 func writeRows(w io.Writer, title string, rows []changeRow) {
 	if len(rows) == 0 {
 		return
 	}
-	fmt.Fprintf(w, "\n### %s\n\n| client | request | of | verdict | by |\n|---|---|---|---|---|\n", title)
+	fmt.Fprintf(w, "\n### %s\n\n| Client | Request | Target | Decision | Decided by |\n|---|---|---|---|---|\n", title)
 	for _, row := range rows[:min(len(rows), mostRows)] {
 		q := row.Witness
-		client := cmp.Or(strings.TrimPrefix(q.Source, "spiffe://"), "a client without identity")
+		client := cmp.Or(strings.TrimPrefix(q.Source, "spiffe://"), "a client without an identity")
 		if q.Source != "" {
 			client = code(client)
 		}
@@ -91,9 +92,9 @@ func writeRows(w io.Writer, title string, rows []changeRow) {
 		fmt.Fprintf(w, "| %s | %s | %s%s | %s → **%s** | %s |\n", client, code(request), code(row.Targets[0]), more, row.Before.Word, row.After.Word, plainMarkdown(row.After.By))
 	}
 	if more := len(rows) - mostRows; more > 0 {
-		fmt.Fprintf(w, "\nand %d more of the kind\n", more)
+		fmt.Fprintf(w, "\nand %d more\n", more)
 	}
-	fmt.Fprint(w, "\n<details><summary>Commands that ask for these requests</summary>\n\n")
+	fmt.Fprint(w, "\n<details><summary>Commands to reproduce these requests</summary>\n\n")
 	for _, row := range rows[:min(len(rows), mostRows)] {
 		fmt.Fprintf(w, "    %s\n", strings.ReplaceAll(row.command, "\n", " "))
 	}

@@ -200,7 +200,7 @@ func TestDiffForClientsAroundTheWaypoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	out, code := ask(t, "diff", before, after)
-	if code != exitDenied || !strings.Contains(out, "1 change of verdict") || !strings.Contains(out, "ALLOWED -> DENIED") || !strings.Contains(out, "from cluster.local/ns/web/sa/front") {
+	if code != exitDenied || !strings.Contains(out, "1 decision change found") || !strings.Contains(out, "ALLOWED -> DENIED") || !strings.Contains(out, "from cluster.local/ns/web/sa/front") {
 		t.Errorf("exit code %d: %s", code, out)
 	}
 }

@@ -35,7 +35,7 @@ func (r *diffRun) write(w io.Writer, found []*difference) {
 		if edits[what] {
 			fmt.Fprintln(w, what)
 		} else {
-			fmt.Fprintf(w, "%s; no verdict was found that changes by it\n", what)
+			fmt.Fprintf(w, "%s, but no decision changes were found for it\n", what)
 		}
 	}
 	notCompared := r.notCompared(found)
@@ -44,21 +44,21 @@ func (r *diffRun) write(w io.Writer, found []*difference) {
 	}
 	switch {
 	case requests == 0 && len(notCompared) > 0:
-		fmt.Fprintln(w, "no other change: all other policies are the same")
+		fmt.Fprintln(w, "no other changes: all other policies are identical")
 		return
 	case requests == 0:
-		fmt.Fprintln(w, "no change: the policies are the same")
+		fmt.Fprintln(w, "no changes: the policies are identical")
 		return
 	case changes == 0:
-		fmt.Fprint(w, "no change of verdict was found")
+		fmt.Fprint(w, "no decision changes found")
 	case changes == 1:
-		fmt.Fprint(w, "1 change of verdict")
+		fmt.Fprint(w, "1 decision change found")
 	default:
-		fmt.Fprintf(w, "%d changes of verdict", changes)
+		fmt.Fprintf(w, "%d decision changes found", changes)
 	}
-	fmt.Fprintf(w, "; %d requests made from the constants of both sets were tried: a search, not a proof\n", requests)
+	fmt.Fprintf(w, " in %d generated requests (this is a search, not a proof)\n", requests)
 	if truncated {
-		fmt.Fprintln(w, "not everything was tried; --limit sets how much")
+		fmt.Fprintln(w, "the search stopped at the request limit; raise it with --limit")
 	}
 }
 
@@ -81,7 +81,7 @@ func (r *diffRun) notCompared(found []*difference) []string {
 		case proto.Equal(before, after):
 			return
 		}
-		out = append(out, fmt.Sprintf("%s %s was %s; not compared: %s", kind, name, what, why))
+		out = append(out, fmt.Sprintf("%s %s was %s, but was not compared: %s", kind, name, what, why))
 	}
 	policies, tokens := [2]map[string]proto.Message{{}, {}}, [2]map[string]proto.Message{{}, {}}
 	for i, set := range r.sets {
@@ -99,8 +99,8 @@ func (r *diffRun) notCompared(found []*difference) []string {
 		kind, why string
 		sides     [2]map[string]proto.Message
 	}{
-		{"AuthorizationPolicy", "nobody enforces it for what is compared", policies},
-		{"RequestAuthentication", "which tokens are accepted is not looked at", tokens},
+		{"AuthorizationPolicy", "it is not enforced for any of the compared targets", policies},
+		{"RequestAuthentication", "diff does not compare token validation", tokens},
 	} {
 		names := maps.Clone(of.sides[0])
 		maps.Copy(names, of.sides[1])

@@ -98,7 +98,7 @@ func writeEnforcement(w io.Writer, r *result, set *manifest.Set) {
 		}
 	}
 	mistaken := 0
-	title := "\nWho enforces what\n"
+	title := "\nWhere each policy is enforced\n"
 	open := openQuestions{}
 	for i := range r.Enforcement {
 		e := &r.Enforcement[i]
@@ -124,7 +124,7 @@ func writeEnforcement(w io.Writer, r *result, set *manifest.Set) {
 		}
 	}
 	if more := mistaken - 4*listed; more > 0 {
-		fmt.Fprintf(w, "  %d more policies for other targets do something else than they seem to: waypoint authz lint tells\n", more)
+		fmt.Fprintf(w, "  %d more policies for other targets have problems; run \"waypoint authz lint\" to see them\n", more)
 	}
 	open.write(w, title)
 }
@@ -187,11 +187,11 @@ func (e *enforcement) who() string {
 	}
 	switch {
 	case len(parts) > 0 && len(e.Unknown) > 0:
-		return strings.Join(parts, "; ") + "; more may follow from " + strings.Join(e.Unknown, ", ") + ", not in the input"
+		return strings.Join(parts, "; ") + "; possibly others, because the input does not include " + strings.Join(e.Unknown, ", ")
 	case len(parts) > 0:
 		return strings.Join(parts, "; ")
 	case len(e.Unknown) > 0:
-		return "not known: the input does not have " + strings.Join(e.Unknown, ", ")
+		return "unknown, because the input does not include " + strings.Join(e.Unknown, ", ")
 	}
-	return "nobody"
+	return "not enforced"
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/authz/x/token"
 	"github.com/gowaypoint/gowaypoint/authz/x/words"
+	"github.com/gowaypoint/gowaypoint/extend/program/internal/complete"
 )
 
 // question is what check and explain have in common: the input, what to decide for, and what is asked.
@@ -34,8 +35,10 @@ func (q *question) flags(c *cobra.Command) {
 	q.input.flags(c)
 	q.subjectFlags.flags(c)
 	q.requestFlags.flags(c)
-	c.Flags().StringVarP(&q.output, "output", "o", "text", "text or json")
-	c.Flags().IntVar(&q.nearest, "nearest", fewNearest, "rules to explain in each step: those that match, then those that come nearest; 0 for all; by default all of up to 20")
+	c.Flags().StringVarP(&q.output, "output", "o", "text", "output format: text or json")
+	complete.Values(c, "output", "text", "json")
+	c.Flags().IntVar(&q.nearest, "nearest", fewNearest, "number of rules to explain per step, matching and closest "+
+		"first; 0 for all; without this flag, steps with up to 20 rules are shown in full")
 }
 
 // A step with more rules than anybody would read is cut down to a few.
@@ -59,11 +62,11 @@ func (q *question) rulesShown() int {
 // answer reads the input and decides. The outcomes are those of all ways that the request may take, of which the result is the sum.
 func (q *question) answer(c *cobra.Command) (*result, []answered, error) {
 	if q.output != "text" && q.output != "json" {
-		return nil, nil, fmt.Errorf("--output: %q; want text or json", q.output)
+		return nil, nil, fmt.Errorf("invalid --output %q: must be text or json", q.output)
 	}
 	q.chosen = c.Flags().Changed("nearest")
 	if q.nearest < 0 {
-		return nil, nil, fmt.Errorf("--nearest: %d; want 1 at least, or 0 for all", q.nearest)
+		return nil, nil, fmt.Errorf("invalid --nearest %d: must be at least 1, or 0 for all rules", q.nearest)
 	}
 	err := errors.Join(q.read(c, q.subjectFlags.TCP), q.choice.read())
 	if err != nil {
@@ -121,7 +124,8 @@ func (q *question) dumped(c *cobra.Command) ([]answered, error) {
 		return nil, severalChains(names)
 	}
 	if len(subjects) > 1 {
-		first.Notes = append(first.Notes, fmt.Sprintf("%d chains are named %s, and the answer is the same for each", len(subjects), first.as.subject.dumped))
+		first.Notes = append(first.Notes, fmt.Sprintf("%d filter chains are named %s, and the decision is the same "+
+			"for all of them", len(subjects), first.as.subject.dumped))
 	}
 	return []answered{{all: []*asked{first}}}, nil
 }
@@ -140,7 +144,7 @@ func (q *question) ask(c *cobra.Command) (*result, error) {
 	request, err := q.Request(s.paths)
 	switch {
 	case errors.Is(err, query.ErrPath):
-		out.refuse(400, "the path holds a NUL, which a waypoint refuses before it asks any policy")
+		out.refuse(400, "the path contains a NUL byte, so the request is rejected before policies are evaluated")
 		return out, nil
 	case err != nil:
 		return nil, err
@@ -173,17 +177,18 @@ func (q *question) authenticate(out *result) (refused bool, err error) {
 	}
 	if q.token == "" {
 		if q.token, err = token.Carried(&q.Query, rules); err != nil {
-			out.refuse(401, err.Error()+"; the request is refused before any policy is asked")
+			out.refuse(401, err.Error()+"; the request is rejected before policies are evaluated")
 			return true, nil //nolint:nilerr // it is the answer
 		}
 	}
 	if q.token == "" {
 		if name := token.Unread(&q.Query); name != "" {
-			out.Notes = append(out.Notes, fmt.Sprintf("the header %s has a token, and no RequestAuthentication of the input looks for one like that there: policies see no claims of it (--jwt says that they do)", name))
+			out.Notes = append(out.Notes, fmt.Sprintf("the header %s contains a token, but no RequestAuthentication "+
+				"in the input reads it from there, so policies see no claims (use --jwt to supply them)", name))
 		}
 		why := token.Missing(&q.Query, rules)
 		if why != "" {
-			out.refuse(401, why+"; it is refused before any policy is asked")
+			out.refuse(401, why+"; the request is rejected before policies are evaluated")
 		}
 		return why != "", nil
 	}
@@ -192,8 +197,8 @@ func (q *question) authenticate(out *result) (refused bool, err error) {
 		return false, err
 	}
 	if q.subject.target != nil && !token.Reads(q.set, rules) {
-		out.Notes = append(out.Notes, "no RequestAuthentication of the input is for this target, so its waypoint reads no token, and policies see none: name the Service or the "+
-			"Gateway in targetRefs")
+		out.Notes = append(out.Notes, "the token is ignored because no RequestAuthentication in the input applies to "+
+			"this target; add the Service or Gateway to its targetRefs")
 		return false, nil
 	}
 	if t.Bad != nil && len(rules) == 0 {
@@ -203,15 +208,17 @@ func (q *question) authenticate(out *result) (refused bool, err error) {
 		out.Notes = append(out.Notes, "the token's signature was not verified")
 	}
 	if len(rules) == 0 {
-		out.Notes = append(out.Notes, "no RequestAuthentication for this target is in the input: its claims are taken as verified; without one in the mesh, policies would see no token at all")
+		out.Notes = append(out.Notes, "the claims are assumed to be verified because the input has no "+
+			"RequestAuthentication for this target; if the mesh has none either, policies see no token")
 	}
 	claims, status, why := token.Authenticate(t, rules, time.Now())
 	if status != 0 {
-		out.refuse(status, why+"; the request is refused before any policy is asked")
+		out.refuse(status, why+"; the request is rejected before policies are evaluated")
 		return true, nil
 	}
 	if rule, ok := token.Find(rules, claims["iss"]); ok && rule.Header {
-		out.Notes = append(out.Notes, rule.From+" copies claims to headers: give those with --header if a policy looks at them")
+		out.Notes = append(out.Notes, rule.From+" copies claims to headers; if a policy uses those headers, pass "+
+			"them with --header")
 	}
 	q.Claims = claims
 	return false, nil
@@ -294,21 +301,22 @@ func because(out *result, v *authz.Verdict, rules int) string {
 	switch {
 	case v.Policy != "" && strings.HasSuffix(v.Policy, "-deny-due-to-bad-CUSTOM-action"):
 		out.Policy.Action = "CUSTOM"
-		return out.Policy.String() + " matches, and its extension provider cannot be asked, so it denies"
+		return out.Policy.String() + " matches, and denies the request because its extension provider is missing or " +
+			"invalid"
 	case v.Policy != "":
 		return "policy " + out.Policy.short() + " matches"
 	case v.Stage < 0:
-		return "no policy is in force for " + out.For.text() + ": there every request is allowed"
+		return "no policy applies to " + out.For.text() + ", so every request is allowed"
 	case v.Allowed:
 		return "no DENY policy matches, and there is no ALLOW policy"
 	case rules == 0:
-		return "there is an ALLOW policy, and it has no rule that this connection can match"
+		return "an ALLOW policy applies, but none of its rules can match this connection"
 	case rules == 1 && out.Nearest.allowsNothing():
 		return "the only ALLOW policy has no rules, so it allows nothing"
 	case rules == 1:
-		return "the only rule of an ALLOW policy does not match"
+		return "the only ALLOW rule does not match"
 	}
-	return fmt.Sprintf("none of the %d rules of ALLOW policies matches", rules)
+	return fmt.Sprintf("none of the %d ALLOW rules matches", rules)
 }
 
 func (s *subject) dryRun(d *authz.Decision) *dryRun {
@@ -344,7 +352,7 @@ func (s *subject) unknownPort(port uint16) []string {
 	}
 	for _, svc := range s.set.Mesh.Services {
 		if svc.Object == s.target.Object && len(svc.Ports) > 0 {
-			return []string{fmt.Sprintf("%s has no port %d: clients cannot reach it there", manifest.ObjectName(svc.Object), port)}
+			return []string{fmt.Sprintf("%s has no port %d, so clients cannot connect to it", manifest.ObjectName(svc.Object), port)}
 		}
 	}
 	return nil
@@ -375,9 +383,10 @@ func (q *question) missing(c *cobra.Command, x *authz.ChainExplanation) []string
 	if len(names) == 0 {
 		return nil
 	}
-	text := fmt.Sprintf("policies look at the %s, not given here (%s): the verdict is that of a request without", strings.Join(names, ", "), strings.Join(flags, ", "))
+	text := fmt.Sprintf("the policies use attributes that you did not specify (%s), so they are treated as missing; "+
+		"set them with %s", strings.Join(names, ", "), strings.Join(flags, ", "))
 	if unknown {
-		text += "; an address or a port that is not known matches no ALLOW, and every DENY"
+		text += "; an unknown address or port matches every DENY rule and no ALLOW rule"
 	}
 	return []string{text}
 }

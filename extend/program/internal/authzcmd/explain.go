@@ -19,12 +19,15 @@ func explainCommand() *cobra.Command {
 	var q question
 	c := &cobra.Command{
 		Use:   "explain -f <files> [--source …] [--method …] [--path …]",
-		Short: "Say why a request is allowed or denied, rule by rule",
-		Long: `Say why a request is allowed or denied: each policy in the order in which a waypoint asks, whether it matches, which
-condition kept it from matching with what was wanted and what there was, and where that stands in the file. After that, the
-policies that do not count here, and who enforces each policy.
+		Short: "Explain, rule by rule, why a request is allowed or denied",
+		Long: `Explain why a request is allowed or denied. The output lists the policies in
+evaluation order and shows whether each rule matches. For a condition that does
+not match, it shows the actual value, the expected value and the line in the
+file. It then lists the policies that do not apply, and which proxies enforce
+each policy.
 
-Flags and exit codes are those of check.`,
+Exit codes are the same as for check: 0 if the request is allowed, 1 if it is
+denied, 2 on an error or if the input is not enough to decide.`,
 		Example: `  waypoint authz explain -f policies/ --source cluster.local/ns/shop/sa/web --method POST --path /orders
   waypoint authz explain -f policies/ --path /orders -o json | jq '.stages[].policies[] | select(.matched)'`,
 		Args: cobra.ArbitraryArgs,
@@ -141,41 +144,43 @@ func (s *subject) stages(x *authz.ChainExplanation, i int) []stageResult {
 
 func outcome(r *stageResult, e *authz.Explanation) string {
 	matched := e.Decision.Policy != ""
-	text := "none matches"
+	text := "no rule matches"
 	if matched {
-		text = "one matches"
+		text = "a rule matches"
 	}
 	switch {
 	case r.Action == "CUSTOM" && matched:
-		text += fmt.Sprintf(": extension provider %q is asked", r.Provider)
+		text += fmt.Sprintf(", so extension provider %q is called", r.Provider)
 	case r.Action == "CUSTOM":
-		text += ": no extension provider is asked"
+		text += ", so no extension provider is called"
 	case r.DryRun && r.Action != "AUDIT":
-		text += ": would " + verb(e.Decision.Allowed, r.Action)
+		text += ", so the request " + effect(e.Decision.Allowed, r.Action, "would be")
 	case r.Action == "AUDIT" && matched:
-		text += ": the request is to be logged"
+		text += ", so the request is marked for logging"
 	case r.Action == "AUDIT":
 	default:
-		text += ": " + verb(e.Decision.Allowed, r.Action)
+		text += ", so the request " + effect(e.Decision.Allowed, r.Action, "is")
 	}
 	return text
 }
 
-func verb(allowed bool, action string) string {
+// effect describes what a step does with a request. The verb is "is", or
+// "would be" for a dry run.
+func effect(allowed bool, action, verb string) string {
 	switch {
 	case !allowed:
-		return "deny"
+		return verb + " denied"
 	case action == "DENY":
-		return "go on"
+		return verb + " passed to the next step"
 	}
-	return "allow"
+	return verb + " allowed"
 }
 
 func writeExplain(w io.Writer, r *result, all []answered) {
 	fmt.Fprintf(w, "%s: %s\n", r.Verdict, r.Because)
 	writeBeside(w, r)
 	if r.Status != 0 {
-		fmt.Fprintf(w, "  The client sees %s\n", strings.TrimSpace(fmt.Sprintf("status %d. %s", r.Status, detailsText(r.Details))))
+		fmt.Fprintf(w, "  The client receives %s\n", strings.TrimSpace(fmt.Sprintf("status %d. %s", r.Status, detailsText(r.Details))))
 	} else if r.Details != "" {
 		fmt.Fprintf(w, "  The connection is closed. %s\n", detailsText(r.Details))
 	}
@@ -204,7 +209,7 @@ func (o *answered) write(w io.Writer) {
 			heading = "At " + a.proxy.String()
 		}
 		if denied {
-			heading += " (which the request does not reach)"
+			heading += " (not reached by the request)"
 		}
 		denied = denied || a.Verdict == "DENY"
 		fmt.Fprintf(w, "\n%s\n", heading)
@@ -220,7 +225,7 @@ func (o *answered) write(w io.Writer) {
 // writeNotEnforced lists what does not count for the target; policies for other targets by their number.
 func writeNotEnforced(w io.Writer, r *result) {
 	others, count := 0, map[string]int{}
-	title := "\nDo not count here\n"
+	title := "\nPolicies that do not apply\n"
 	for _, n := range r.NotEnforced {
 		if isElsewhere(n.Why) {
 			others++
@@ -249,7 +254,7 @@ func detailsText(details string) string {
 	case strings.HasPrefix(details, "connection closed"):
 		return "ztunnel logs: " + details
 	}
-	return "Access logs have " + details
+	return "The access log shows " + details
 }
 
 func (i *subjectInfo) text() string {
@@ -287,7 +292,7 @@ func (i *requestInfo) lines() [][2]string {
 		add("header", h)
 	}
 	if i.Claims != nil {
-		add("token's claims", token.Show(i.Claims))
+		add("JWT claims", token.Show(i.Claims))
 	}
 	if i.Port != 0 {
 		add("port", fmt.Sprint(i.Port))
@@ -306,7 +311,7 @@ func writeStage(w io.Writer, n int, s *stageResult) {
 	}
 	fmt.Fprintf(w, "\n%d. %s policies: %s", n, name, s.Outcome)
 	if !s.Reached {
-		fmt.Fprint(w, " (not asked: the request is denied before)")
+		fmt.Fprint(w, " (not evaluated: an earlier step denies the request)")
 	}
 	fmt.Fprintln(w)
 	for i := range s.Policies {
@@ -317,16 +322,16 @@ func writeStage(w io.Writer, n int, s *stageResult) {
 		case p.Matched:
 			fmt.Fprintf(w, "   + %s matches\n", p.short())
 		case p.Nearest:
-			fmt.Fprintf(w, "   - %s does not match; it comes nearest\n", p.short())
+			fmt.Fprintf(w, "   - %s does not match (closest rule)\n", p.short())
 		default:
 			fmt.Fprintf(w, "   - %s does not match\n", p.short())
 		}
 		writeReasons(w, p.Reasons, p.Matched, "       ")
 	}
 	if s.Omitted > 0 {
-		rules := "rules that are further from matching"
+		rules := "rules that match less closely"
 		if s.Omitted == 1 {
-			rules = "rule that is further from matching"
+			rules = "rule that matches less closely"
 		}
 		fmt.Fprintf(w, "   … and %d more %s (--nearest 0 shows all)\n", s.Omitted, rules)
 	}
@@ -336,7 +341,7 @@ func writeReasons(w io.Writer, reasons []reason, matched bool, indent string) {
 	for i := range reasons {
 		r := &reasons[i]
 		if r.AnyOf != nil {
-			fmt.Fprintf(w, "%sone of these would be enough\n", indent)
+			fmt.Fprintf(w, "%sany one of these would have to match:\n", indent)
 			for _, alternative := range r.AnyOf {
 				fmt.Fprintf(w, "%s* ", indent)
 				var inner strings.Builder
@@ -346,16 +351,18 @@ func writeReasons(w io.Writer, reasons []reason, matched bool, indent string) {
 			continue
 		}
 		switch {
+		case r.Attribute == ruleCount:
+			fmt.Fprint(w, indent, noRules)
 		case !matched:
-			fmt.Fprintf(w, "%s%s is %s, wanted %s", indent, r.Attribute, r.Got, r.Wanted)
+			fmt.Fprintf(w, "%s%s is %s, expected %s", indent, r.Attribute, r.Got, r.Wanted)
 		case r.Got == words.NotKnown:
-			fmt.Fprintf(w, "%s%s is %s and may be %s, which is enough for a policy that does not allow", indent, r.Attribute, r.Got, r.Wanted)
+			fmt.Fprintf(w, "%s%s is %s and could be %s, which counts as a match except in ALLOW policies", indent, r.Attribute, r.Got, r.Wanted)
 		case r.Got == r.Wanted:
 			fmt.Fprintf(w, "%s%s is %s", indent, r.Attribute, r.Got)
 		case strings.HasPrefix(r.Wanted, "not "):
 			fmt.Fprintf(w, "%s%s is %s, which is %s", indent, r.Attribute, r.Got, r.Wanted)
 		default:
-			fmt.Fprintf(w, "%s%s is %s, which fits %s", indent, r.Attribute, r.Got, r.Wanted)
+			fmt.Fprintf(w, "%s%s is %s, which matches %s", indent, r.Attribute, r.Got, r.Wanted)
 		}
 		if len(r.Fields) > 0 {
 			fmt.Fprintf(w, "   [%s", strings.Join(r.Fields, ", "))

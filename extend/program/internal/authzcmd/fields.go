@@ -39,10 +39,10 @@ func fieldsOf(r *securityv1beta1.Rule) []ruleField {
 		add(at+"notIpBlocks", "source IP", s.GetNotIpBlocks())
 		add(at+"remoteIpBlocks", "remote IP", s.GetRemoteIpBlocks())
 		add(at+"notRemoteIpBlocks", "remote IP", s.GetNotRemoteIpBlocks())
-		add(at+"requestPrincipals", "token's issuer", s.GetRequestPrincipals())
-		add(at+"requestPrincipals", "token's subject", s.GetRequestPrincipals())
-		add(at+"notRequestPrincipals", "token's issuer", s.GetNotRequestPrincipals())
-		add(at+"notRequestPrincipals", "token's subject", s.GetNotRequestPrincipals())
+		add(at+"requestPrincipals", "JWT issuer", s.GetRequestPrincipals())
+		add(at+"requestPrincipals", "JWT subject", s.GetRequestPrincipals())
+		add(at+"notRequestPrincipals", "JWT issuer", s.GetNotRequestPrincipals())
+		add(at+"notRequestPrincipals", "JWT subject", s.GetNotRequestPrincipals())
 	}
 	for i, to := range r.GetTo() {
 		at, o := fmt.Sprintf("to[%d].operation.", i), to.GetOperation()
@@ -81,11 +81,11 @@ func conditionAttributes(key string) []string {
 	case "connection.sni":
 		return []string{"SNI"}
 	case "request.auth.principal":
-		return []string{"token's issuer", "token's subject"}
+		return []string{"JWT issuer", "JWT subject"}
 	case "request.auth.audiences":
-		return []string{"token's audience"}
+		return []string{"JWT audience"}
 	case "request.auth.presenter":
-		return []string{"token's presenter"}
+		return []string{"JWT presenter"}
 	}
 	inner := func(prefix string) (string, bool) {
 		s, ok := strings.CutPrefix(key, prefix+"[")

@@ -26,7 +26,7 @@ func flagOf(name string) string {
 	case "SNI":
 		return "--sni"
 	default:
-		if strings.HasPrefix(plain, "token's ") {
+		if strings.HasPrefix(plain, "JWT ") {
 			return "--jwt"
 		}
 	}

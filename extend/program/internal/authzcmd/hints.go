@@ -51,26 +51,29 @@ func hint(r *authz.Reason) string {
 	case "host":
 		host, port, err := net.SplitHostPort(got)
 		if err == nil && strings.Contains(strings.ToLower(wants), strconv.Quote(strings.ToLower(host))) {
-			return fmt.Sprintf("the host is %q with the port, and the policy says %q without: a client sends the port where it is not the usual one; "+
-				"write hosts: [%q, %q]", got, host, host, host+":"+port)
+			return fmt.Sprintf("the request's host %q includes a port, but the policy lists only %q; clients add "+
+				"non-default ports, so use hosts: [%q, %q]", got, host, host, host+":"+port)
 		}
 		if err != nil && strings.Contains(strings.ToLower(wants), `"`+strings.ToLower(got)+":") {
-			return fmt.Sprintf("the host is %q without a port, and the policy wants one: a client leaves out the usual one; add %q to hosts", got, got)
+			return fmt.Sprintf("the request's host %q has no port, but the policy requires one; clients omit the "+
+				"default port, so add %q to hosts", got, got)
 		}
 	case "method":
 		if upper := strings.ToUpper(got); upper != got && strings.Contains(wants, strconv.Quote(upper)) {
-			return fmt.Sprintf("methods are compared with their case: %q is not %q", got, upper)
+			return fmt.Sprintf("methods are case-sensitive: %q does not match %q", got, upper)
 		}
 		if lower := strings.ToLower(got); strings.Contains(wants, strconv.Quote(lower)) {
-			return fmt.Sprintf("methods are compared with their case: the policy says %q, and clients send %q", lower, got)
+			return fmt.Sprintf("methods are case-sensitive: the policy lists %q, but clients send %q", lower, got)
 		}
 	case "source principal":
 		if strings.Contains(wants, `"spiffe://`+strings.TrimPrefix(got, spiffe)+`"`) {
-			return "the policy writes the principal with spiffe:// before it, which stands for an identity that begins with spiffe://spiffe://; leave it out"
+			return "the principal in the policy starts with spiffe://, so it never matches; remove the prefix, which " +
+				"Istio adds itself"
 		}
 	case "path":
 		if before, _, found := strings.Cut(got, "?"); !found && strings.Contains(wants, strconv.Quote(before+"/*")) {
-			return fmt.Sprintf("the path %q is not one of %q, which begin with %q: add %q if that is meant too", got, before+"/*", before+"/", before)
+			return fmt.Sprintf("the path %q does not match %q, which requires the prefix %q; add %q if it should "+
+				"match too", got, before+"/*", before+"/", before)
 		}
 	}
 	return ""

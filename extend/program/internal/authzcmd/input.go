@@ -28,11 +28,13 @@ type input struct {
 
 func (in *input) flags(c *cobra.Command) {
 	f := c.Flags()
-	f.StringArrayVarP(&in.files, "file", "f", nil, `file or directory to read (repeatable); "-" is standard input`)
-	f.StringArrayVar(&in.exclude, "exclude", nil, "file or folder to leave out, by path, name or pattern, such as testdata or '*-staging.yaml' (repeatable)")
-	f.StringVar(&in.variant, "variant", "", "folder or file whose versions of objects to take, where the input has them in several, such as overlays/prod")
-	f.StringVarP(&in.namespace, "namespace", "n", "default", "namespace of objects that do not name one")
-	f.BoolVarP(&in.verbose, "verbose", "v", false, "say also what was not looked at")
+	f.StringArrayVarP(&in.files, "filename", "f", nil, `manifest file or directory, or "-" for standard input (repeatable)`)
+	f.StringArrayVar(&in.exclude, "exclude", nil, "path, name or glob pattern of files and directories to skip, such "+
+		"as testdata or '*-staging.yaml' (repeatable)")
+	f.StringVar(&in.variant, "variant", "", "directory or file to use when the input has several variants of the "+
+		"same resources, such as overlays/prod")
+	f.StringVarP(&in.namespace, "namespace", "n", "default", "namespace for resources that do not specify one")
+	f.BoolVarP(&in.verbose, "verbose", "v", false, "also list the files and resources that were ignored")
 }
 
 // also takes arguments that are no flags as further files, so that "lint policies/" and what a shell makes of "-f policies/*.yaml"
@@ -42,9 +44,10 @@ func (in *input) also(args []string) { in.files = append(in.files, args...) }
 // noPolicies says that a verb that needs policies has none, and where they would come from.
 func noPolicies(set *manifest.Set, verb string) error {
 	if len(set.Chains) > 0 {
-		return fmt.Errorf("%s reads AuthorizationPolicy objects, and the input has Envoy's filter chains: waypoint authz convert makes policies of them", verb)
+		return fmt.Errorf("%s requires AuthorizationPolicy resources, but the input contains Envoy filter chains; "+
+			"convert them with \"waypoint authz convert\"", verb)
 	}
-	return errors.New("the input has no AuthorizationPolicy (-v says what was passed over)")
+	return errors.New("no AuthorizationPolicy found in the input (use -v to list what was ignored)")
 }
 
 // load reads the input, and with -v says what of it was passed over. Objects in several versions are an error unless one is chosen.
@@ -58,7 +61,7 @@ func (in *input) load(cmd *cobra.Command) (*manifest.Set, error) {
 		for _, v := range all {
 			names = append(names, v.Folder)
 		}
-		return nil, fmt.Errorf("the input has objects in several versions: choose with --variant one of:\n  %s", strings.Join(names, "\n  "))
+		return nil, fmt.Errorf("the input has several variants of the same resources; choose one with --variant:\n  %s", strings.Join(names, "\n  "))
 	}
 	return all[0].Set, nil
 }
@@ -66,14 +69,14 @@ func (in *input) load(cmd *cobra.Command) (*manifest.Set, error) {
 // versions reads the input: one set for each version of its objects.
 func (in *input) versions(cmd *cobra.Command) ([]manifest.Version, error) {
 	if len(in.files) == 0 {
-		return nil, errors.New("nothing to read: name files or directories with -f")
+		return nil, errors.New("no input: specify files or directories with -f")
 	}
 	all, err := manifest.LoadVersions(in.files, manifest.Options{
 		Stdin: cmd.InOrStdin(), Namespace: in.namespace, Exclude: in.exclude, Cache: in.cache, Repository: true, Overlays: in.overlays,
 		Kustomize: func(folder string) ([]byte, error) {
 			b, err := kustomize.Build(folder)
 			if err != nil {
-				fmt.Fprintf(cmd.ErrOrStderr(), "warning: the kustomization of %s is not built: %v\n", folder, err)
+				fmt.Fprintf(cmd.ErrOrStderr(), "warning: failed to build the kustomization in %s: %v\n", folder, err)
 			}
 			return b, err
 		},
@@ -89,21 +92,23 @@ func (in *input) versions(cmd *cobra.Command) ([]manifest.Version, error) {
 func (in *input) told(cmd *cobra.Command, set *manifest.Set, others []manifest.Version) {
 	in.excluded = append(in.excluded, set.Excluded...)
 	if set.LeftOut > 0 && !in.verbose {
-		fmt.Fprintf(cmd.ErrOrStderr(), "note: left out, as no Kubernetes objects or as Helm templates: %d (-v names them)\n", set.LeftOut)
+		fmt.Fprintf(cmd.ErrOrStderr(), "note: files or documents skipped because they are templates, patches or not "+
+			"valid Kubernetes resources: %d (use -v to list them)\n", set.LeftOut)
 	}
 	for i, file := range set.Templates {
 		if i == listed && !in.verbose {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warning: so are %d more files (-v names them)\n", len(set.Templates)-listed)
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: skipped %d more files with policy templates (use -v to list them)\n", len(set.Templates)-listed)
 			break
 		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s has policies with placeholders, and is left out: read what the program prints that fills them in, such as `helm template`\n", file)
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: skipped %s because its policies have template placeholders; pass "+
+			"the rendered output instead, for example from `helm template`\n", file)
 	}
 	for i, wrong := range set.Mistaken {
 		if i == listed && !in.verbose {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warning: so are %d more with mistakes (-v names them)\n", len(set.Mistaken)-listed)
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: skipped %d more invalid resources (use -v to list them)\n", len(set.Mistaken)-listed)
 			break
 		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: left out: %v\n", wrong)
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: skipped %v\n", wrong)
 	}
 	in.twice(cmd, set)
 	unbuilt := slices.DeleteFunc(slices.Clone(set.Kustomized), func(folder string) bool {
@@ -111,14 +116,16 @@ func (in *input) told(cmd *cobra.Command, set *manifest.Set, others []manifest.V
 	})
 	for i, folder := range unbuilt {
 		if i == listed && !in.verbose {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warning: so have %d more folders (-v names them)\n", len(unbuilt)-listed)
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d more directories were read without their kustomizations (use "+
+				"-v to list them)\n", len(unbuilt)-listed)
 			break
 		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s has a kustomization that changes objects, and is read without it: `kubectl kustomize %s | waypoint authz … -f -` reads what is applied\n", folder, folder)
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s was read without its kustomization, which modifies resources; to "+
+			"include it, use `kubectl kustomize %s | waypoint authz … -f -`\n", folder, folder)
 	}
 	if in.verbose {
 		for _, i := range set.Ignored {
-			fmt.Fprintln(cmd.ErrOrStderr(), "not looked at:", i)
+			fmt.Fprintln(cmd.ErrOrStderr(), "ignored:", i)
 		}
 	}
 }
@@ -136,7 +143,7 @@ func (in *input) loadAll(cmd *cobra.Command) (*manifest.Set, error) {
 func (in *input) misspelt() error {
 	for _, pattern := range in.exclude {
 		if !slices.Contains(in.excluded, pattern) {
-			return fmt.Errorf("--exclude %s: the input has no such file or folder", pattern)
+			return fmt.Errorf("--exclude %s matches no file or directory in the input", pattern)
 		}
 	}
 	return nil
@@ -146,14 +153,15 @@ func (in *input) misspelt() error {
 func (in *input) explained(err error) error {
 	var all manifest.Errors
 	if errors.As(err, &all) && len(all) > 1 {
-		err = fmt.Errorf("%d things are wrong with the input:\n%w", len(all), err)
+		err = fmt.Errorf("the input has %d errors:\n%w", len(all), err)
 	}
 	isFolder := func(path string) bool {
 		info, err := os.Stat(path)
 		return err == nil && info.IsDir()
 	}
 	if slices.ContainsFunc(all, (*manifest.Error).OfFolder) && slices.ContainsFunc(in.files, isFolder) {
-		err = fmt.Errorf("%w\nTo read a folder without some of its files: --exclude with a path, a name or a pattern, such as --exclude testdata", err)
+		err = fmt.Errorf("%w\nTo skip files in a directory, use --exclude with a path, name or pattern, such as "+
+			"--exclude testdata", err)
 	}
 	return err
 }
@@ -162,7 +170,8 @@ func (in *input) explained(err error) error {
 func (in *input) twice(cmd *cobra.Command, set *manifest.Set) {
 	for i, t := range set.Twice {
 		if i == listed && !in.verbose {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d more objects are defined twice, and not alike (-v names them)\n", len(set.Twice)-listed)
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d more resources have conflicting definitions (use -v to list "+
+				"them)\n", len(set.Twice)-listed)
 			return
 		}
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s; %s\n", t, t.Taken)
@@ -179,11 +188,14 @@ type choice struct {
 func (c *choice) flags(cmd *cobra.Command) {
 	c.notes = cmd
 	f := cmd.Flags()
-	f.StringVar(&c.For, "for", "", "Service/<namespace>/<name>, or ServiceEntry/… or Gateway/…; by default the only one that the policies leave")
-	f.StringVar(&c.Waypoint, "waypoint", "", "<namespace>/<name> of the waypoint that serves it; by default as the input says")
-	f.BoolVar(&c.TCP, "tcp", false, "a port that is not HTTP")
-	f.StringSliceVar(&c.TrustDomains, "trust-domain", nil, "trust domain of the mesh, and after it its aliases; by default MeshConfig's, else cluster.local")
-	f.StringVar(&c.version, "istio", "", "version of istiod, such as 1.27; by default the newest that is known")
+	f.StringVar(&c.For, "for", "", "target, as KIND/NAMESPACE/NAME, such as Service/shop/cart (default: the "+
+		"policies' only target)")
+	f.StringVar(&c.Waypoint, "waypoint", "", "waypoint that serves the target, as NAMESPACE/NAME (default: "+
+		"determined from the input)")
+	f.BoolVar(&c.TCP, "tcp", false, "treat the traffic as plain TCP instead of HTTP")
+	f.StringSliceVar(&c.TrustDomains, "trust-domain", nil, "trust domain of the mesh, followed by its aliases "+
+		"(default: from MeshConfig, or cluster.local)")
+	f.StringVar(&c.version, "istio", "", "istiod version to emulate, such as 1.27 (default: the latest supported version)")
 }
 
 // read checks the flags.
@@ -192,7 +204,7 @@ func (c *choice) read() (err error) {
 		return fmt.Errorf("--istio: %w", err)
 	}
 	if known, ok := istio.TakenAs(c.version); ok {
-		fmt.Fprintf(c.notes.ErrOrStderr(), "note: istiod %s is newer than the releases known here: taken as %s\n", c.version, known)
+		fmt.Fprintf(c.notes.ErrOrStderr(), "note: istiod %s is newer than the supported versions; treating it as %s\n", c.version, known)
 	}
 	return nil
 }

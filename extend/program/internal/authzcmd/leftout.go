@@ -12,10 +12,11 @@ import (
 
 // isElsewhere knows the reasons of istio.Skipped for a policy that is for something else, which is nothing to be told.
 func isElsewhere(why string) bool {
-	return slices.Contains([]string{otherTargets, "selects other pods", "is for another namespace", "has targetRefs, which only waypoints and gateways look at"}, why)
+	return slices.Contains([]string{otherTargets, "selects other pods", "applies to another namespace", "has targetRefs, so only " +
+		"waypoints and gateways enforce it"}, why)
 }
 
-const otherTargets = "targets other objects"
+const otherTargets = "targets other resources"
 
 // leftOut are the policies, and parts of them, that no proxy on the way counts. Those that a waypoint leaves to the pods' own proxies are for other pods
 // if these do not count them either.
@@ -73,14 +74,15 @@ func notCounted(all []answered) []string {
 	}
 	for _, why := range slices.Sorted(maps.Keys(count)) {
 		if more := count[why] - listed; more > 0 {
-			out = append(out, fmt.Sprintf("%d more policies: %s", more, strings.TrimSuffix(why, "; name the Service or the Gateway in targetRefs")))
+			out = append(out, fmt.Sprintf("%d more policies: %s", more, strings.TrimSuffix(why, "; use targetRefs to target "+
+				"the Service or Gateway")))
 		}
 	}
 	nothing := !slices.ContainsFunc(all, func(o answered) bool {
 		return slices.ContainsFunc(o.all, func(a *asked) bool { return len(a.as.subject.chain) > 0 })
 	})
 	if others > 0 && nothing {
-		out = append(out, fmt.Sprintf("none of the input's policies is for %s (for other targets%s: %d)", manifest.ObjectName(s.target.Object), s.otherTargets(), others))
+		out = append(out, fmt.Sprintf("no policy in the input applies to %s (policies for other targets%s: %d)", manifest.ObjectName(s.target.Object), s.otherTargets(), others))
 	}
 	return out
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
+	"github.com/gowaypoint/gowaypoint/extend/program/internal/complete"
 )
 
 // lintRun is one run of waypoint authz lint.
@@ -24,15 +25,18 @@ func lintCommand() *cobra.Command {
 	var r lintRun
 	c := &cobra.Command{
 		Use:   "lint -f <files>",
-		Short: "Find mistakes in policies: rules that never matter, or do something else than meant",
-		Long: `Find mistakes in policies: rules that never matter, rules that say something else than they seem to, and rules that the
-traffic of an ambient mesh passes by.
+		Short: "Find errors and risky patterns in policies",
+		Long: `Find rules that have no effect, rules that do not do what they appear to do, and
+rules that traffic can bypass in an ambient mesh.
 
-The more of the mesh is in the input, the more is found: Services, ServiceEntries, Gateways, Namespaces, Deployments,
-RequestAuthentications, MeshConfig. --rules lists what is looked for. A rule is turned off with --disable, or for one policy with
-its annotation ` + lint.DisableAnnotation + `: <rule>,<rule>.
+The checks are more precise if the input also contains your Services,
+ServiceEntries, Gateways, Namespaces, Deployments, RequestAuthentications and
+MeshConfig. Use --rules to list the lint rules and --disable to turn some off.
+To turn rules off for a single policy, annotate it with
+` + lint.DisableAnnotation + `: RULE,RULE.
 
-Exit code: 0 nothing but notes, 1 warnings or errors, 2 the input is wrong.`,
+Exit codes: 0 if there are no warnings or errors, 1 if there are, 2 if the input
+is invalid.`,
 		Example: `  waypoint authz lint -f policies/
   kubectl get authorizationpolicies,requestauthentications,services,gateways,namespaces,deployments -A -o yaml | waypoint authz lint -f -
   waypoint authz lint -f policies/ --disable path-bypass,host-port`,
@@ -45,9 +49,16 @@ Exit code: 0 nothing but notes, 1 warnings or errors, 2 the input is wrong.`,
 		},
 	}
 	r.input.flags(c)
-	c.Flags().StringSliceVar(&r.disabled, "disable", nil, "rules not to look for")
-	c.Flags().BoolVar(&r.rules, "rules", false, "list the rules, and look for nothing")
-	c.Flags().StringVarP(&r.output, "output", "o", "text", "text, json, sarif (for code scanning), github (annotations of a workflow) or gitlab (code quality)")
+	c.Flags().StringSliceVar(&r.disabled, "disable", nil, "comma-separated lint rules to turn off")
+	c.Flags().BoolVar(&r.rules, "rules", false, "list the lint rules and exit")
+	c.Flags().StringVarP(&r.output, "output", "o", "text", "output format: text, json, sarif (code scanning), github "+
+		"(workflow annotations) or gitlab (Code Quality)")
+	complete.Values(c, "output", "text", "json", "sarif", "github", "gitlab")
+	var ids []string
+	for _, rule := range lint.Rules() {
+		ids = append(ids, rule.ID)
+	}
+	complete.Values(c, "disable", ids...)
 	return c
 }
 
@@ -55,13 +66,13 @@ func (r *lintRun) run(cmd *cobra.Command) error {
 	known := lint.Rules()
 	switch {
 	case !slices.Contains([]string{"text", "json", "sarif", "github", "gitlab"}, r.output):
-		return fmt.Errorf("--output: %q; want text, json, sarif, github or gitlab", r.output)
+		return fmt.Errorf("invalid --output %q: must be text, json, sarif, github or gitlab", r.output)
 	case r.rules:
 		return listRules(cmd.OutOrStdout(), known)
 	}
 	for _, id := range r.disabled {
 		if !slices.ContainsFunc(known, func(rule lint.Rule) bool { return rule.ID == id }) {
-			return fmt.Errorf("--disable: there is no rule %q; waypoint authz lint --rules lists them", id)
+			return fmt.Errorf("--disable: unknown lint rule %q; run \"waypoint authz lint --rules\" to list the rules", id)
 		}
 	}
 	findings, err := r.findings(cmd)
@@ -118,7 +129,8 @@ func (r *lintRun) findings(cmd *cobra.Command) ([]lint.Finding, error) {
 	}
 	if len(all) > 1 {
 		lint.Sort(out)
-		fmt.Fprintf(cmd.ErrOrStderr(), "note: objects have up to %d versions, and each is looked at by itself (--variant chooses one)\n", len(all))
+		fmt.Fprintf(cmd.ErrOrStderr(), "note: the input has %d variants, and each was checked separately (use "+
+			"--variant to choose one)\n", len(all))
 	}
 	return out, nil
 }

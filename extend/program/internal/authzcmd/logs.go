@@ -21,8 +21,10 @@ type logs struct {
 }
 
 func (l *logs) flags(c *cobra.Command) {
-	c.Flags().StringVar(&l.format, "format", "", "format string of a text log, as accessLogFormat has it; by default Istio's")
-	c.Flags().StringToStringVar(&l.fields, "field", nil, "how a JSON log calls a field, such as host=my_authority (method, path, host, identity, address, destination, cluster, status)")
+	c.Flags().StringVar(&l.format, "format", "", "format string of a text log, as in MeshConfig's accessLogFormat "+
+		"(default: Istio's default format)")
+	c.Flags().StringToStringVar(&l.fields, "field", nil, "key of a field in a JSON log, such as host=my_authority; "+
+		"fields are method, path, host, identity, address, destination, cluster and status")
 }
 
 // read reads all logs, and hands on their entries.
@@ -65,11 +67,12 @@ func noEntries(s *traffic.Stats) error {
 	if s.Lines == 0 {
 		return errors.New("the log is empty")
 	}
-	text := fmt.Sprintf("none of the %d lines is an access log's", s.Lines)
+	text := fmt.Sprintf("none of the %d lines is a recognized access log entry", s.Lines)
 	for _, x := range s.Examples {
 		text += fmt.Sprintf("\n  %s:%d: %s", x.File, x.Line, strconv.Quote(x.Text))
 	}
-	return errors.New(text + "\nSay with --format how a text log is written, as accessLogFormat of MeshConfig has it, or with --field how a JSON log calls its fields")
+	return errors.New(text + "\nFor a text log, pass MeshConfig's accessLogFormat with --format. For a JSON log, map " +
+		"its keys with --field")
 }
 
 // told says on standard error what of the logs was not read, and how the rest was.
@@ -78,19 +81,20 @@ func told(w io.Writer, s *traffic.Stats) {
 		fmt.Fprintf(w, "note: in the JSON log, %s\n", strings.Join(s.Names, ", "))
 	}
 	if s.Routed > 0 {
-		fmt.Fprintf(w, "note: routes led %d requests to another Service than the one that was called: they count for that one, as policies do\n", s.Routed)
+		fmt.Fprintf(w, "note: %d requests were routed to a different Service than the client called; as in Istio, "+
+			"the policies of the called Service apply\n", s.Routed)
 	}
 	if s.Others > 0 {
-		fmt.Fprintf(w, "note: %d lines are of the proxy's own log, or empty\n", s.Others)
+		fmt.Fprintf(w, "note: skipped %d lines that are empty or proxy log messages\n", s.Others)
 	}
 	if s.Unread > 0 {
-		fmt.Fprintf(w, "warning: %d of %d lines could not be read, such as\n", s.Unread, s.Lines)
+		fmt.Fprintf(w, "warning: could not parse %d of %d lines, for example:\n", s.Unread, s.Lines)
 		for _, x := range s.Examples {
 			fmt.Fprintf(w, "  %s:%d: %s\n", x.File, x.Line, strconv.Quote(x.Text))
 		}
 	}
 	for _, name := range s.Cut {
-		fmt.Fprintf(w, "warning: %s ends in the middle: what is after it is missing\n", name)
+		fmt.Fprintf(w, "warning: %s is truncated; only the entries before the cut were read\n", name)
 	}
 }
 

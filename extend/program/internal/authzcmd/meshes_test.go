@@ -164,7 +164,7 @@ func TestLintIsRight(t *testing.T) {
 		{"hosts at a gateway", mesh(policy("p", "selector: {matchLabels: {istio: ingressgateway}}, rules: [{to: [{operation: {hosts: [shop.example]}}]}]")), lint, exitOK, "!warning:"},
 		{"no fix locks out all queries", paths("DENY", "/search?debug=1"), lint, exitDenied, "!fix:"},
 		{"no fix lets in words for numbers", paths("ALLOW", "/users/[0-9]+"), lint, exitDenied, "!fix:"},
-		{"no fix lets in longer names", paths("ALLOW", "/api(/.*)?"), lint, exitDenied, "fix: write /api and /api/*"},
+		{"no fix lets in longer names", paths("ALLOW", "/api(/.*)?"), lint, exitDenied, "fix: replace with /api and /api/*"},
 		{"files by their place in the repository", paths("ALLOW", "api"), "lint $PWD -o github", exitDenied, "file=m.yaml,"},
 	})
 }

@@ -33,7 +33,7 @@ func (q *question) pathWarnings(out *result) {
 	other := *q
 	other.Path = lenient(out.Request.Path)
 	if r, err := other.Request(pathnorm.DecodeAndMergeSlashes); err == nil && r.Path != out.Request.Path {
-		q.warn(out, r, "no mode of pathNormalization sees that; an ALLOW policy with the exact paths does")
+		q.warn(out, r, "no pathNormalization mode prevents this, but an ALLOW policy with exact paths does")
 	}
 }
 
@@ -43,11 +43,11 @@ func (q *question) warn(out *result, r *authz.Request, how string) bool {
 	if d.Allowed {
 		return false
 	}
-	why := "no ALLOW policy matches it"
+	why := "which no ALLOW policy matches"
 	if d.Policy != "" {
-		why = q.subject.ref(d.Policy, d.Source, actionName(d.Action)).String() + " denies it"
+		why = "which matches " + q.subject.ref(d.Policy, d.Source, actionName(d.Action)).String()
 	}
-	out.Warnings = append(out.Warnings, fmt.Sprintf("a backend may read the path %q as %q, and %s: %s", out.Request.Path, r.Path, why, how))
+	out.Warnings = append(out.Warnings, fmt.Sprintf("a backend may interpret the path %q as %q, %s; %s", out.Request.Path, r.Path, why, how))
 	return true
 }
 

@@ -27,11 +27,11 @@ func TestLogsOfPods(t *testing.T) {
 	askAll(t, []asking{
 		{"from the waypoint", log(ztunnelLog(waypoint), led, policy("p", forCart+readers)), replay, exitOK, "3 allowed"},
 		{"… whom the pods refuse", log(ztunnelLog(waypoint), led, policy("p", selectsCart+readers)), replay, exitDenied, "3 denied"},
-		{"before there is a waypoint", log(ztunnelLog(front), led, policy("p", forCart+readers)), replay, exitDenied, "it depends on the method"},
+		{"before there is a waypoint", log(ztunnelLog(front), led, policy("p", forCart+readers)), replay, exitDenied, "the decision depends on the method"},
 		{"the Service's port", log(ztunnelLog(front), led, policy("p", forCart+", rules: [{to: [{operation: {ports: ['80']}}]}]")), replay, exitOK, "3 allowed"},
 		{"HTTP at a ztunnel", log(ztunnelLog(front), shop(ambient), service("cart", ""), policy("p", selectsCart+readers)), replay, exitDenied, "3 denied"},
 		{"the pods' port", log(inbound, shop(sidecars), cartPods(""), policy("p", selectsCart+", rules: [{to: [{operation: {ports: ['8080']}}]}]")), replay, exitOK, "1 allowed"},
-		{"a client's sidecar has an identity", log(outbound+`,"principal":null}`, shop(sidecars), service("cart", ""), policy("p", selectsCart+readers)), replay, exitDenied, "it depends on the client identity"},
+		{"a client's sidecar has an identity", log(outbound+`,"principal":null}`, shop(sidecars), service("cart", ""), policy("p", selectsCart+readers)), replay, exitDenied, "the decision depends on the client identity"},
 		{"what a sidecar sends is for pods", log(outbound + "}"), "suggest log", exitOK, "!targetRefs:"},
 		{"the waypoint is let in at the pods", log(ztunnelLog(waypoint), led), "suggest -f m.yaml log", exitOK, "matchLabels:"},
 		{"the selector of the Service", log(inbound, object("v1", "Service", "cart", "", "selector: {name: c}")), "suggest -f m.yaml log", exitOK, "name: c\n"},

@@ -12,6 +12,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
+	"github.com/gowaypoint/gowaypoint/extend/program/internal/complete"
 )
 
 // replayRun is one run of waypoint authz replay.
@@ -39,21 +40,26 @@ func replayCommand() *cobra.Command {
 	var r replayRun
 	c := &cobra.Command{
 		Use:   "replay -f <policies> <access.log>…",
-		Short: "Say what policies would have done with the requests of an access log",
-		Long: `Say what policies would have done with the requests of an access log: who would be refused, how often, and by which rule.
+		Short: "Replay an access log against policies",
+		Long: `Evaluate the requests in an access log against policies. The report shows which
+requests would be denied, how often, and by which rule. With --before, it shows
+only the requests whose decision changes.
 
-It reads Istio's default text format, JSON under the names that people configure, and any other text format that --format gives; also compressed (gzip,
-bzip2), with what kubectl logs puts before a line, and "-" for standard input. A log tells some of what policies ask about. Where the answer depends on the rest,
-it says on what: Istio's default format has no client identity, so that a rule with from may let a request in or not.
+The command reads Istio's default text format, JSON logs with common key names,
+and any text format that you pass with --format. Logs can be compressed with gzip
+or bzip2 and can have "kubectl logs" prefixes. Use "-" for standard input.
 
-With --before only the requests are shown that are decided otherwise than by those policies.
+If a decision depends on an attribute that the log does not contain, the report
+names that attribute. For example, Istio's default format has no client identity,
+so rules with "from" cannot be decided.
 
-Exit code: 0 all are allowed (with --before: nothing changes), 1 some are not, or it cannot be told of some, 2 nothing could be said.`,
+Exit codes: 0 if all requests are allowed (with --before: if nothing changes), 1
+if some are denied, changed or undecided, 2 on an error.`,
 		Example: `  kubectl logs -n shop deploy/waypoint | waypoint authz replay -f policies/ -
   waypoint authz replay -f new/ --before policies/ access.log.gz`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return errors.New("no log: name one or more access logs, and the policies with -f: waypoint authz replay -f policies/ access.log")
+				return errors.New("no access log specified; usage: waypoint authz replay -f policies/ access.log")
 			}
 			return nil
 		},
@@ -62,16 +68,18 @@ Exit code: 0 all are allowed (with --before: nothing changes), 1 some are not, o
 	r.input.flags(c)
 	r.choice.flags(c)
 	r.logs.flags(c)
-	c.Flags().StringArrayVar(&r.before, "before", nil, "file or directory with the policies to compare with (repeatable)")
+	c.Flags().StringArrayVar(&r.before, "before", nil, "file or directory with the previous policies to compare "+
+		"against (repeatable)")
 	c.Flags().StringVar(&r.mode, "path-normalization", "", modeHelp)
 	c.Flags().StringVar(&r.pods, "pods", "", podsHelp)
-	c.Flags().StringVarP(&r.output, "output", "o", "text", "text or json")
+	c.Flags().StringVarP(&r.output, "output", "o", "text", "output format: text or json")
+	complete.Values(c, "output", "text", "json")
 	return c
 }
 
 func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 	if r.output != "text" && r.output != "json" {
-		return fmt.Errorf("--output: %q; want text or json", r.output)
+		return fmt.Errorf("invalid --output %q: must be text or json", r.output)
 	}
 	if err := r.choice.read(); err != nil {
 		return err
@@ -127,12 +135,12 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 		return err
 	}
 	if others == stats.Entries {
-		return fmt.Errorf("none of the %d requests of the log is to %s", others, r.For)
+		return fmt.Errorf("none of the %d requests in the log was sent to %s", others, r.For)
 	}
 	out.Done()
 	out.Lines, out.Unread, out.Notes = stats.Lines, stats.Unread, after.Notes
 	if others > 0 {
-		out.Notes = append(out.Notes, fmt.Sprintf("requests to other Services than %s are passed over: %d", r.For, others))
+		out.Notes = append(out.Notes, fmt.Sprintf("requests skipped because they were not sent to %s: %d", r.For, others))
 	}
 	if r.output == "json" {
 		if err := writeJSON(cmd, out); err != nil {
@@ -183,11 +191,11 @@ func (r *replayResult) write(w io.Writer, compared bool) {
 	}
 	fmt.Fprintf(w, "%d %s: %d allowed, %d denied", total, word, r.Allowed, r.Denied)
 	if r.Unknown > 0 {
-		fmt.Fprintf(w, ", %d depend on what the log does not have", r.Unknown)
+		fmt.Fprintf(w, ", %d undecided because the log lacks an attribute", r.Unknown)
 	}
 	fmt.Fprintln(w)
 	if compared && len(r.Groups) == 0 {
-		fmt.Fprintln(w, "none is decided otherwise than before")
+		fmt.Fprintln(w, "no decisions changed")
 	}
 	for i, g := range r.Groups {
 		if i == shown {
@@ -195,7 +203,7 @@ func (r *replayResult) write(w io.Writer, compared bool) {
 			for _, g := range r.Groups[i:] {
 				rest += g.Count
 			}
-			fmt.Fprintf(w, "\nand %d requests in other groups (-o json has more)\n", rest)
+			fmt.Fprintf(w, "\nand %d requests in other groups (use -o json to see more)\n", rest)
 			break
 		}
 		writeGroup(w, g)
@@ -204,11 +212,12 @@ func (r *replayResult) write(w io.Writer, compared bool) {
 		fmt.Fprintln(w, "\nAllowed by")
 		by := slices.SortedFunc(maps.Keys(r.AllowedBy), func(a, b string) int { return cmp.Or(cmp.Compare(r.AllowedBy[b], r.AllowedBy[a]), cmp.Compare(a, b)) })
 		for _, rule := range by[:min(len(by), shown)] {
-			fmt.Fprintf(w, "%6d  %s\n", r.AllowedBy[rule], cmp.Or(rule, "no ALLOW policy is for them, and no DENY policy matches"))
+			fmt.Fprintf(w, "%6d  %s\n", r.AllowedBy[rule], cmp.Or(rule, "default: no DENY policy matches, and there "+
+				"is no ALLOW policy"))
 		}
 	}
 	if len(r.NotDecided) > 0 {
-		fmt.Fprintln(w, "\nNot decided")
+		fmt.Fprintln(w, "\nNot evaluated")
 		for _, why := range slices.Sorted(maps.Keys(r.NotDecided)) {
 			fmt.Fprintf(w, "%6d  %s\n", r.NotDecided[why], why)
 		}
@@ -226,18 +235,18 @@ func writeGroup(w io.Writer, g *traffic.Group) {
 	}
 	fmt.Fprintf(w, "\n%6d  %s  %s", g.Count, change, printable(what))
 	if g.Service != "" {
-		fmt.Fprintf(w, " of %s", printable(g.Service))
+		fmt.Fprintf(w, " to %s", printable(g.Service))
 	}
 	if g.Client != "" {
 		fmt.Fprintf(w, " from %s", printable(g.Client))
 	}
 	if g.Failed > 0 {
-		fmt.Fprintf(w, " (failed then, too: %d)", g.Failed)
+		fmt.Fprintf(w, " (%d also failed in the log)", g.Failed)
 	}
 	fmt.Fprintln(w)
 	why := g.Why
 	if g.Verdict == traffic.Unknown {
-		why = "it depends on the " + why
+		why = "the decision depends on the " + why
 	}
 	if why != "" {
 		fmt.Fprintf(w, "        %s\n", why)

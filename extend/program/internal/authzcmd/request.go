@@ -26,19 +26,22 @@ type requestFlags struct {
 
 func (r *requestFlags) flags(c *cobra.Command) {
 	f := c.Flags()
-	f.StringVar(&r.Source, "source", "", "identity of the client, such as spiffe://cluster.local/ns/shop/sa/web; without it a client without identity")
+	f.StringVar(&r.Source, "source", "", "client identity, such as cluster.local/ns/shop/sa/web (default: a client "+
+		"without an identity)")
 	f.StringVar(&r.Method, "method", "GET", "HTTP method")
-	f.StringVar(&r.Path, "path", "/", "path as the client sends it, with its query")
-	f.StringVar(&r.Host, "host", "", "Host header (:authority), with its port if it has one")
-	f.StringVar(&r.Scheme, "scheme", "http", "http or https")
-	f.StringArrayVar(&r.headers, "header", nil, `header line "name: value" (repeatable, also for one name)`)
-	f.StringVar(&r.token, "jwt", "", "JSON web token: the token itself, its claims as JSON, or a file with either")
-	f.Uint16Var(&r.Port, "port", 0, "port of the Service that the client dials")
-	f.StringVar(&r.sourceIP, "source-ip", "", "address of the client")
-	f.StringVar(&r.remoteIP, "remote-ip", "", "address of the client as trusted X-Forwarded-For says; by default --source-ip")
-	f.StringVar(&r.destination, "destination-ip", "", "address of the Service that the client dials")
-	f.StringVar(&r.ServerName, "sni", "", "server name of the client's TLS hello")
-	f.StringArrayVar(&r.metadata, "metadata", nil, `metadata of an Envoy filter, "<filter>=<JSON object>" (for experimental.envoy.filters conditions)`)
+	f.StringVar(&r.Path, "path", "/", "request path as the client sends it, including any query string")
+	f.StringVar(&r.Host, "host", "", "Host header (:authority), including any port")
+	f.StringVar(&r.Scheme, "scheme", "http", "request scheme: http or https")
+	f.StringArrayVar(&r.headers, "header", nil, `request header as "name: value" (repeatable, even with the same name)`)
+	f.StringVar(&r.token, "jwt", "", "JWT, its claims as JSON, or a file that contains either")
+	f.Uint16Var(&r.Port, "port", 0, "Service port that the client connects to")
+	f.StringVar(&r.sourceIP, "source-ip", "", "IP address of the client")
+	f.StringVar(&r.remoteIP, "remote-ip", "", "original client IP from a trusted X-Forwarded-For header (default: "+
+		"--source-ip)")
+	f.StringVar(&r.destination, "destination-ip", "", "Service IP that the client connects to")
+	f.StringVar(&r.ServerName, "sni", "", "TLS server name (SNI) that the client sends")
+	f.StringArrayVar(&r.metadata, "metadata", nil, "Envoy filter metadata as FILTER=JSON, for "+
+		"experimental.envoy.filters conditions (repeatable)")
 }
 
 // httpFlags are about an HTTP request.
@@ -53,7 +56,7 @@ func (r *requestFlags) read(c *cobra.Command, tcp bool) error {
 		}
 		a, err := netip.ParseAddr(text)
 		if err != nil {
-			errs = append(errs, fmt.Errorf("--%s: %q is no IP address", flag, text))
+			errs = append(errs, fmt.Errorf("invalid --%s %q: must be an IP address", flag, text))
 		}
 		*into = a
 	}
@@ -76,7 +79,7 @@ func (r *requestFlags) read(c *cobra.Command, tcp bool) error {
 	if tcp {
 		for _, flag := range httpFlags {
 			if c.Flags().Changed(flag) {
-				errs = append(errs, fmt.Errorf("--%s: a TCP connection has none; leave it out, or leave out --tcp", flag))
+				errs = append(errs, fmt.Errorf("--%s cannot be used with --tcp because it applies only to HTTP requests", flag))
 			}
 		}
 	}
@@ -86,9 +89,9 @@ func (r *requestFlags) read(c *cobra.Command, tcp bool) error {
 // pathProblem says what is wrong with a path without a slash at its start, and what was probably meant.
 func pathProblem(path string) error {
 	if u, err := url.Parse(path); err == nil && u.Host != "" {
-		return fmt.Errorf("--path: %q is a whole URL; say --host %s --path %s", path, u.Host, cmp.Or(u.RequestURI(), "/"))
+		return fmt.Errorf("invalid --path %q: must not be a full URL; use --host %s --path %s", path, u.Host, cmp.Or(u.RequestURI(), "/"))
 	}
-	return fmt.Errorf("--path: %q does not begin with a slash; say --path /%s", path, path)
+	return fmt.Errorf("invalid --path %q: must start with a slash; use --path /%s", path, path)
 }
 
 // identityForm is that in which all identities of a mesh are.
@@ -98,10 +101,12 @@ var identityForm = regexp.MustCompile(`^[^/]+/ns/[^/]+/sa/[^/]+$`)
 func (r *requestFlags) oddities() []string {
 	var out []string
 	if id := strings.TrimPrefix(r.Source, spiffe); id != "" && !identityForm.MatchString(id) {
-		out = append(out, fmt.Sprintf("--source %s is not the identity of a workload, which is <trust domain>/ns/<namespace>/sa/<service account>, such as cluster.local/ns/shop/sa/web", r.Source))
+		out = append(out, fmt.Sprintf("--source %s is not a workload identity; expected <trust "+
+			"domain>/ns/<namespace>/sa/<service account>, such as cluster.local/ns/shop/sa/web", r.Source))
 	}
 	if strings.ContainsAny(r.Host, "/ ") {
-		out = append(out, fmt.Sprintf("--host %s is not a host, which is a name or an address, with a port where it is not the usual one", r.Host))
+		out = append(out, fmt.Sprintf("--host %s is not a valid host; expected a hostname or IP address with an "+
+			"optional port", r.Host))
 	}
 	return out
 }
@@ -109,18 +114,18 @@ func (r *requestFlags) oddities() []string {
 func (r *requestFlags) header(line string) error {
 	name, value, ok := strings.Cut(strings.TrimPrefix(line, ":"), ":")
 	if !ok || strings.TrimSpace(name) == "" {
-		return fmt.Errorf(`--header: %q; want "name: value"`, line)
+		return fmt.Errorf(`invalid --header %q: expected "name: value"`, line)
 	}
 	name, value = strings.ToLower(strings.TrimSpace(name)), strings.TrimSpace(value)
 	pseudo := strings.HasPrefix(line, ":")
 	switch {
 	case name == "host" || pseudo && name == "authority":
 		if r.Host != "" && r.Host != value {
-			return fmt.Errorf("--header: a second host, %q; a request has one", value)
+			return fmt.Errorf("--header sets a second host, %q; a request can have only one", value)
 		}
 		r.Host = value
 	case pseudo:
-		return fmt.Errorf("--header: :%s; say it with --%s", name, name)
+		return fmt.Errorf("--header cannot set the pseudo-header :%s; use --%s", name, name)
 	default:
 		r.Headers = append(r.Headers, query.Header{Name: name, Value: value})
 	}
@@ -131,7 +136,7 @@ func (r *requestFlags) filterMetadata(text string) error {
 	filter, value, ok := strings.Cut(text, "=")
 	object, err := token.Object(value)
 	if !ok || err != nil {
-		return fmt.Errorf(`--metadata: %q; want "<filter>={…}"`, text)
+		return fmt.Errorf("invalid --metadata %q: expected FILTER={…} with a JSON object", text)
 	}
 	if r.Metadata == nil {
 		r.Metadata = map[string]map[string]any{}

@@ -200,6 +200,9 @@ func (s *subject) ref(name string, source authz.Source, action string) *policyRe
 // ruleCount is the attribute by which a policy without rules does not match.
 const ruleCount = "the number of rules"
 
+// noRules is how text output describes a reason whose attribute is ruleCount.
+const noRules = "the policy has no rules"
+
 // allowsNothing tells a policy without rules; nil is none.
 func (p *policyResult) allowsNothing() bool {
 	return p != nil && len(p.Reasons) == 1 && p.Reasons[0].Attribute == ruleCount

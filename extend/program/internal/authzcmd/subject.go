@@ -44,7 +44,7 @@ type subjectFlags struct {
 
 func (f *subjectFlags) flags(cmd *cobra.Command) {
 	f.choice.flags(cmd)
-	cmd.Flags().StringVar(&f.chainName, "chain", "", "filter chain of a config_dump, by its name or a part of it")
+	cmd.Flags().StringVar(&f.chainName, "chain", "", "filter chain to use from a config_dump, by full or partial name")
 	cmd.Flags().StringVar(&f.mode, "path-normalization", "", modeHelp)
 	cmd.Flags().StringVar(&f.pods, "pods", "", podsHelp)
 }
@@ -59,14 +59,15 @@ func (f *subjectFlags) podMode() (istio.Mode, error) {
 	case "sidecar":
 		return istio.HasSidecar, nil
 	}
-	return 0, fmt.Errorf("--pods: %q; want ambient or sidecar", f.pods)
+	return 0, fmt.Errorf("invalid --pods %q: must be ambient or sidecar", f.pods)
 }
 
 // find picks the filter chain of a config_dump, or all of one name: sidecars have one for connections with TLS, and one for those without. Port is the port
 // that is asked for, 0 if it does not matter.
 func (f *subjectFlags) find(set *manifest.Set, port uint16) ([]*subject, error) {
 	if len(set.Chains) == 0 {
-		return nil, errors.New("--chain: the input has no filter chains; it is for a config_dump or istioctl proxy-config listener -o json")
+		return nil, errors.New("--chain requires an Envoy config_dump or the output of \"istioctl proxy-config " +
+			"listener -o json\" as input")
 	}
 	chains, err := f.pick(set, port)
 	if err != nil {
@@ -139,11 +140,11 @@ func normalization(set *manifest.Set, mode string) (pathnorm.Options, error) {
 func (f *subjectFlags) fromDump(s *subject, c *manifest.Chain) (err error) {
 	s.dumped, s.tcp, s.paths, s.mode = c, !c.HTTP, c.Path, modeName(c.Path)
 	if f.TCP && c.HTTP {
-		return fmt.Errorf("--tcp: chain %s is for HTTP", c)
+		return fmt.Errorf("--tcp cannot be used with chain %s, which is an HTTP chain", c)
 	}
 	for _, filter := range c.Filters {
 		if filter.HTTP == nil && filter.Network == nil && !isHarmless(filter.Type) {
-			s.notes = append(s.notes, fmt.Sprintf("filter %s of the chain is not evaluated here: it may refuse requests too", filter.Name))
+			s.notes = append(s.notes, fmt.Sprintf("filter %s in this chain is not evaluated and may also reject requests", filter.Name))
 		}
 	}
 	s.chain, err = c.Compile()
@@ -191,7 +192,8 @@ func (f *subjectFlags) pick(set *manifest.Set, port uint16) ([]*manifest.Chain, 
 		fit = exact
 	}
 	if f.chainName == "" && len(fit) == 0 && !slices.ContainsFunc(set.Chains, func(c manifest.Chain) bool { return c.Enforces() }) {
-		return nil, errors.New("no filter chain of the input has an RBAC filter: no policy is in force there; choose one nonetheless with --chain")
+		return nil, errors.New("no filter chain in the input has an RBAC filter, so no policy is enforced; to " +
+			"evaluate a chain anyway, select it with --chain")
 	}
 	if len(fit) > 0 && !slices.ContainsFunc(fit, func(c *manifest.Chain) bool { return c.String() != fit[0].String() }) {
 		return fit, nil
@@ -204,13 +206,13 @@ func (f *subjectFlags) pick(set *manifest.Set, port uint16) ([]*manifest.Chain, 
 		for i := range set.Chains {
 			names = append(names, set.Chains[i].String())
 		}
-		return nil, fmt.Errorf("no filter chain fits; there are:\n  %s", strings.Join(names, "\n  "))
+		return nil, fmt.Errorf("no filter chain matches; available chains:\n  %s", strings.Join(names, "\n  "))
 	}
 	return nil, severalChains(names)
 }
 
 func severalChains(names []string) error {
-	return fmt.Errorf("several filter chains fit; choose with --chain one of:\n  %s", strings.Join(names, "\n  "))
+	return fmt.Errorf("several filter chains match; choose one with --chain:\n  %s", strings.Join(names, "\n  "))
 }
 
 // fits compares with the name that istiod gives a chain, inbound-vip|<port>|<http or tcp>|<host>.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
+	"github.com/gowaypoint/gowaypoint/extend/program/internal/complete"
 )
 
 func suggestCommand() *cobra.Command {
@@ -17,24 +18,30 @@ func suggestCommand() *cobra.Command {
 	var least int
 	c := &cobra.Command{
 		Use:   "suggest <access.log>…",
-		Short: "Make policies that allow what an access log has, and nothing unusual",
-		Long: `Make policies that allow what an access log has, and nothing unusual: one for each Service, with a rule for the clients that do the same.
+		Short: "Generate policies from an access log",
+		Long: `Generate policies that allow the regular traffic in an access log. Each Service
+gets one policy, and clients that send the same requests share a rule.
 
-Numbers and other identifiers in paths become {*}, and so do segments with many values. What was refused, not found, or seen too rarely is left out, and
-named in comments. With the mesh's manifests (-f) a policy is for who enforces it: the Service's waypoint, or the proxies of its pods. The logs are read as by waypoint authz replay, which then says what the policies would have done.
+Numbers and other IDs in paths become {*}, as do segments with many different
+values. Requests that were denied, not found or rare are omitted and listed in
+comments. If you pass the mesh's manifests with -f, each policy is written for
+the proxy that will enforce it: the Service's waypoint or the pods' own proxies.
 
-Exit code: 0, or 2 if the log has nothing to make a policy of.`,
+The command reads the same log formats as "waypoint authz replay". Use that
+command to check the generated policies.
+
+Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 		Example: `  kubectl logs -n shop deploy/waypoint | waypoint authz suggest - > policies/seen.yaml
   waypoint authz replay -f policies/ access.log`,
 		Args: func(_ *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return errors.New("no log: name one or more access logs: waypoint authz suggest access.log")
+				return errors.New("no access log specified; usage: waypoint authz suggest access.log")
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, files []string) error {
 			if output != "text" && output != "json" {
-				return fmt.Errorf("--output: %q; want text or json", output)
+				return fmt.Errorf("invalid --output %q: must be text or json", output)
 			}
 			s := &traffic.Suggestion{Least: least}
 			if target != "" {
@@ -43,7 +50,7 @@ Exit code: 0, or 2 if the log has nothing to make a policy of.`,
 					return fmt.Errorf("--for: %w", err)
 				}
 				if s.For.Kind != "Service" {
-					return fmt.Errorf("--for: %q; want a Service", target)
+					return fmt.Errorf("invalid --for %q: must be a Service", target)
 				}
 			}
 			stats, err := l.read(cmd, files, func(e *traffic.Entry) error {
@@ -65,7 +72,7 @@ Exit code: 0, or 2 if the log has nothing to make a policy of.`,
 				}
 			}
 			if len(policies) == 0 {
-				text := "the log has nothing to make a policy of"
+				text := "the log has no requests from which to generate a policy"
 				for why, n := range s.LeftOut {
 					text += fmt.Sprintf("\n  %d requests: %s", n, why)
 				}
@@ -79,8 +86,11 @@ Exit code: 0, or 2 if the log has nothing to make a policy of.`,
 	}
 	l.flags(c)
 	in.flags(c)
-	c.Flags().StringVar(&target, "for", "", "Service/<namespace>/<name> that was called where the log does not tell")
-	c.Flags().IntVar(&least, "least", 0, "how often something has to be seen; by default three to ten times, and once if a Service has fewer than 30 requests")
-	c.Flags().StringVarP(&output, "output", "o", "text", "text (YAML with comments) or json")
+	c.Flags().StringVar(&target, "for", "", "destination for log entries that do not identify one, as "+
+		"Service/NAMESPACE/NAME")
+	c.Flags().IntVar(&least, "least", 0, "minimum number of times a request must occur (default: 3 to 10, or 1 for a "+
+		"Service with fewer than 30 requests)")
+	c.Flags().StringVarP(&output, "output", "o", "text", "output format: text (YAML with comments) or json")
+	complete.Values(c, "output", "text", "json")
 	return c
 }

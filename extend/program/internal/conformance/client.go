@@ -37,7 +37,7 @@ type Issuer interface {
 }
 
 // ErrNotOurs says that an identity cannot be had. Requests of such clients are not tried.
-var ErrNotOurs = errors.New("its certificate cannot be had")
+var ErrNotOurs = errors.New("cannot obtain a client certificate")
 
 // Client sends requests through a waypoint as the ztunnel of their client's node would.
 type Client struct {
@@ -127,7 +127,7 @@ func (c *Client) tunnel(ctx context.Context, r *Request) (message.Conn, error) {
 	}
 	t, err := hbone.Connect(ctx, stream, r.Address.String(), nil, false)
 	if err != nil {
-		return nil, fmt.Errorf("the tunnel to %s: %w", r.Address, err)
+		return nil, fmt.Errorf("failed to open a tunnel to %s: %w", r.Address, err)
 	}
 	return t, nil
 }
@@ -148,7 +148,7 @@ func (c *Client) ask(ctx context.Context, r *Request) (*answer, error) {
 	}
 	resp, err := http.ReadResponse(bufio.NewReader(t), &http.Request{Method: r.Query.Method})
 	if err != nil {
-		return nil, fmt.Errorf("no answer: %w", err)
+		return nil, fmt.Errorf("no response: %w", err)
 	}
 	defer func() { _ = resp.Body.Close() }()
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, int64(len(deniedBody)))) // what counts has come, or is not there

@@ -31,7 +31,8 @@ func (c *Cluster) Configuration(ctx context.Context, namespace string) (objects 
 			if b, err = c.Kubectl.Run(ctx, "", "get", kind, "-n", namespace, "-o", "json"); err != nil {
 				return nil, nil, err
 			}
-			notes = append(notes, fmt.Sprintf("%s can be read in namespace %s only: what others have for this waypoint is not known", kind, namespace))
+			notes = append(notes, fmt.Sprintf("%s can be read only in namespace %s, so resources in other namespaces "+
+				"that affect this waypoint are not considered", kind, namespace))
 		}
 		objects = append(objects, b)
 	}
@@ -43,7 +44,7 @@ func (c *Cluster) Configuration(ctx context.Context, namespace string) (objects 
 	}
 	objects = append(objects, b)
 	if b, err = c.Kubectl.Run(ctx, "", "get", "configmap", "istio", "-n", c.IstioNamespace, "-o", "json"); err != nil {
-		notes = append(notes, "the mesh's settings cannot be read (ConfigMap "+c.IstioNamespace+"/istio): taken as Istio has them by default")
+		notes = append(notes, "cannot read the mesh configuration (ConfigMap "+c.IstioNamespace+"/istio); assuming Istio's defaults")
 	} else {
 		objects = append(objects, b)
 	}

@@ -32,7 +32,7 @@ func Follow(ctx context.Context, address string) (*Decisions, error) {
 	}
 	answer, err := http.DefaultClient.Do(r) //nolint:bodyclose // it is, by who reads it
 	if err != nil {
-		return nil, fmt.Errorf("the waypoint's admin port: %w", err)
+		return nil, fmt.Errorf("cannot reach the waypoint's admin port: %w", err)
 	}
 	if answer.StatusCode != http.StatusOK {
 		return nil, answer.Body.Close()
@@ -111,7 +111,8 @@ func (d *Decisions) Compare(results []Result) {
 			r.judgeReset()
 		}
 		if r.Outcome == Agrees && told != nil && r.Decides != "" && told.Policy != r.Decides {
-			r.Outcome, r.Got = Differs, fmt.Sprintf("the verdict is right, and not by %s: the waypoint names %s", r.Decides, cmp.Or(told.Policy, "no policy"))
+			r.Outcome, r.Got = Differs, fmt.Sprintf("the decision is correct, but it should have been made by %s and "+
+				"the waypoint reports %s", r.Decides, cmp.Or(told.Policy, "no policy"))
 		}
 	}
 }

@@ -90,7 +90,7 @@ func (i *Istiod) Issue(identity string) (tls.Certificate, error) {
 	var none tls.Certificate
 	parts := strings.Split(strings.TrimPrefix(identity, "spiffe://"), "/")
 	if len(parts) != 5 {
-		return none, fmt.Errorf("%w: %s is no service account", ErrNotOurs, identity)
+		return none, fmt.Errorf("%w: %s is not a service account identity", ErrNotOurs, identity)
 	}
 	token, err := i.Token(parts[2], parts[4])
 	if err != nil {
@@ -125,12 +125,12 @@ func (i *Istiod) Issue(identity string) (tls.Certificate, error) {
 		Csr: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})), ValidityDuration: int64(lifetime / time.Second),
 	})
 	if err != nil {
-		return none, fmt.Errorf("istiod signs no certificate for %s: %w", identity, err)
+		return none, fmt.Errorf("istiod did not sign a certificate for %s: %w", identity, err)
 	}
 	cert := tls.Certificate{PrivateKey: key}
 	chain := resp.GetCertChain()
 	if len(chain) < 2 { // the last one is the root
-		return none, errors.New("istiod's answer has no certificate")
+		return none, errors.New("istiod's response contains no certificate")
 	}
 	for _, text := range chain[:len(chain)-1] {
 		for rest := []byte(text); ; {
@@ -148,7 +148,7 @@ func (i *Istiod) Issue(identity string) (tls.Certificate, error) {
 func ReadRoots(file string) ([]byte, error) {
 	b, err := os.ReadFile(file)
 	if err == nil && !x509.NewCertPool().AppendCertsFromPEM(b) {
-		err = fmt.Errorf("%s has no certificate in PEM", file)
+		err = fmt.Errorf("%s contains no PEM certificate", file)
 	}
 	return b, err
 }

@@ -104,12 +104,13 @@ func Make(set *manifest.Set, o Options) (*Plan, error) {
 		}
 	}
 	if !found {
-		return nil, fmt.Errorf("the configuration has no Service that waypoint %s serves and a policy is about", o.Gateway)
+		return nil, fmt.Errorf("found no Service that uses waypoint %s and has a policy", o.Gateway)
 	}
 	if o.Only != "" {
 		p.Requests = slices.DeleteFunc(p.Requests, func(r Request) bool { return r.ID != o.Only })
 		if p.LeftOut = nil; len(p.Requests) == 0 {
-			return nil, fmt.Errorf("no request has the ID %s; IDs change with the policies and with what may be sent", o.Only)
+			return nil, fmt.Errorf("no request has the ID %s; IDs change when the policies or the --path, --probe or "+
+				"--send-all flags change", o.Only)
 		}
 	}
 	return p, nil
@@ -174,7 +175,7 @@ func (p *Plan) add(set *manifest.Set, target *manifest.Target, name string, o *O
 		set: set, o: o, object: target.Object, name: name, vip: set.Address(target.Object), trust: target.TrustDomains, policies: set.PoliciesFor(&target.Target),
 	}
 	if !j.vip.IsValid() {
-		p.leaveOut(name, "the configuration does not tell its address (clusterIP): take it from a cluster, by kubectl get -o yaml", 0)
+		p.leaveOut(name, "its manifest has no clusterIP; export it from the cluster with kubectl get -o yaml", 0)
 		return nil
 	}
 	var err error
@@ -182,7 +183,7 @@ func (p *Plan) add(set *manifest.Set, target *manifest.Target, name string, o *O
 		return err
 	}
 	if len(j.policies) == 0 {
-		p.leaveOut(name, "no policy is about it", 0)
+		p.leaveOut(name, "no policy applies to it", 0)
 		return nil
 	}
 	var http, tcp []uint16
@@ -207,7 +208,7 @@ func (p *Plan) add(set *manifest.Set, target *manifest.Target, name string, o *O
 	can = append(can, connections...)
 	chosen := choose(can, o.Limit)
 	if more := len(can) - len(chosen); more > 0 && o.Only == "" {
-		p.leaveOut(name, "they are decided as others are; --limit has more of them", more)
+		p.leaveOut(name, "they test the same rules as other requests; raise --limit to include them", more)
 	}
 	for _, d := range chosen {
 		p.Requests = append(p.Requests, d.Request)
@@ -272,21 +273,21 @@ func (j *judge) cannot(q *query.Query) string {
 	identity := strings.Split(strings.TrimPrefix(q.Source, "spiffe://"), "/")
 	switch {
 	case q.Claims != nil:
-		return "they need a token of an issuer"
+		return "they require a JWT"
 	case len(identity) != 5 || identity[1] != "ns" || identity[3] != "sa":
-		return "their client is no service account"
+		return "the client is not a service account"
 	case !slices.Contains(j.trust, identity[0]):
-		return "their client is of another mesh"
+		return "the client belongs to another mesh"
 	case q.SourceIP != j.o.From || q.RemoteIP != j.o.From:
-		return "they come from another address"
+		return "they require a different source IP"
 	case q.DestinationIP != j.vip:
-		return "they go to another address"
+		return "they require a different destination IP"
 	case q.ServerName != "" || q.Metadata != nil:
-		return "they depend on what other filters and TLS within the tunnel add"
+		return "they require SNI or metadata from other filters"
 	case q.TCP && !j.may(q):
-		return "an application would notice the connection; --probe and --send-all say who may be connected to"
+		return "the connection would reach an application; permit it with --probe or --send-all"
 	case !j.may(q):
-		return "an application could act on them; --path, --probe and --send-all say what may be sent"
+		return "they could have side effects in an application; permit them with --path, --probe or --send-all"
 	}
 	return ""
 }
@@ -319,11 +320,11 @@ type decided struct {
 func (j *judge) decide(q query.Query) (d decided, cannot string) {
 	r, err := q.Request(j.paths)
 	if err != nil {
-		return d, "their path is refused before any policy is asked"
+		return d, "the path is rejected before policies are evaluated"
 	}
 	x := j.chain.ExplainTop(r, 1)
 	if x.Verdict.Custom != nil {
-		return d, "an authorization service decides"
+		return d, "an external authorization service makes the decision"
 	}
 	d.Request = Request{
 		Service: j.name, Address: netip.AddrPortFrom(j.vip, q.Port), Query: q, Text: text(q), Allowed: x.Verdict.Allowed,
@@ -363,7 +364,7 @@ func (j *judge) comeAsSomebody(d decided) (as decided, cannot string) {
 			return as, ""
 		}
 	}
-	return d, "the cluster has no such client"
+	return d, "the client's service account does not exist in the cluster"
 }
 
 // text is a request in words. Where it comes from and goes to is the same for all.
@@ -380,7 +381,7 @@ func because(x *authz.ChainExplanation) (why, policy, key string) {
 		return name + " matches", name, v.Policy
 	}
 	if v.Allowed {
-		return "no policy is against it", "", ""
+		return "no policy denies it", "", ""
 	}
 	// An ALLOW stage that nothing matched.
 	set := x.Stages[v.Stage].Enforced
@@ -397,7 +398,7 @@ func because(x *authz.ChainExplanation) (why, policy, key string) {
 	}
 	slices.Sort(asked)
 	asked = slices.DeleteFunc(slices.Compact(asked), func(s string) bool { return s == "" })
-	return fmt.Sprintf("no ALLOW policy matches; %s is nearest, and wants another %s", name, cmp.Or(strings.Join(asked, ", "), "request")), name, key
+	return fmt.Sprintf("no ALLOW policy matches; the closest rule, %s, requires a different %s", name, cmp.Or(strings.Join(asked, ", "), "request")), name, key
 }
 
 // choose takes at most so many, of each way to be decided the first, then of each the second, and so on.

@@ -54,7 +54,7 @@ func plan(t *testing.T, o Options) *Plan {
 // Nothing is sent that was not allowed, and what is not sent is said.
 func TestApplicationsAreLeftAlone(t *testing.T) {
 	p := plan(t, Options{})
-	for _, why := range []string{"an application could act", "an application would notice the connection"} {
+	for _, why := range []string{"could have side effects", "the connection would reach an application"} {
 		if len(p.Requests) != 0 || !slices.ContainsFunc(p.LeftOut, func(l LeftOut) bool { return strings.Contains(l.Why, why) }) {
 			t.Errorf("%d requests; left out: %v", len(p.Requests), p.LeftOut)
 		}

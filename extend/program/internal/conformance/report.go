@@ -67,11 +67,11 @@ func Text(w io.Writer, p *Plan, results []Result) error {
 	}
 	for i := range results {
 		if r := &results[i]; r.Outcome == Differs || r.Outcome == NoVerdict {
-			fmt.Fprintf(w, "\n%s: %s\n  expected: %s, since %s\n  got:      %s\n  again:    --only %s\n", r.Service, r.Text, verdict(r.Allowed), r.Why, r.Got, r.ID)
+			fmt.Fprintf(w, "\n%s: %s\n  expected: %s, because %s\n  got:      %s\n  rerun:    --only %s\n", r.Service, r.Text, verdict(r.Allowed), r.Why, r.Got, r.ID)
 		}
 	}
 	writeLeftOut(w, untried(p, results))
-	_, err := fmt.Fprintf(w, "\n%d requests: the waypoint decided %d as configured and %d otherwise; %d failed\n",
+	_, err := fmt.Fprintf(w, "\n%d requests: %d decided as configured, %d decided differently, %d failed\n",
 		len(results), Count(results, Agrees), Count(results, Differs), Count(results, NoVerdict))
 	return err
 }
@@ -105,13 +105,13 @@ func untried(p *Plan, results []Result) *Plan {
 
 func writeLeftOut(w io.Writer, p *Plan) {
 	if len(p.LeftOut) > 0 {
-		fmt.Fprintln(w, "\nNot asked:")
+		fmt.Fprintln(w, "\nNot sent:")
 	}
 	for _, l := range p.LeftOut {
 		if l.Requests == 0 {
 			fmt.Fprintf(w, "  %s: %s\n", l.Service, l.Why)
 		} else {
-			fmt.Fprintf(w, "  %s: %d requests, since %s\n", l.Service, l.Requests, l.Why)
+			fmt.Fprintf(w, "  %s: %d requests, because %s\n", l.Service, l.Requests, l.Why)
 		}
 	}
 }
@@ -155,7 +155,7 @@ func JUnit(w io.Writer, p *Plan, results []Result) error {
 	for i := range results {
 		r := &results[i]
 		c := junitCase{Class: r.Service + " " + r.Policy, Name: fmt.Sprintf("%s: %s [%s]", verdict(r.Allowed), r.Text, r.ID)}
-		said := &junitMessage{fmt.Sprintf("expected %s, since %s; %s", verdict(r.Allowed), r.Why, r.Got)}
+		said := &junitMessage{fmt.Sprintf("expected %s, because %s; %s", verdict(r.Allowed), r.Why, r.Got)}
 		switch r.Outcome {
 		case Differs:
 			c.Failure = said

@@ -87,12 +87,12 @@ func (r *Result) judge(a *answer) {
 	r.Status = a.status
 	switch {
 	case a.unread():
-		r.Outcome, r.Got = NotTried, fmt.Sprintf("the waypoint refuses them with %d before it asks any policy", a.status)
+		r.Outcome, r.Got = NotTried, fmt.Sprintf("the waypoint rejects them with status %d before evaluating policies", a.status)
 	case a.denied() == !r.Allowed:
 		r.Outcome = Agrees
 	case r.Allowed:
-		r.Outcome, r.Got = Differs, "it was refused by policy"
+		r.Outcome, r.Got = Differs, "the request was denied by a policy"
 	default:
-		r.Outcome, r.Got = Differs, fmt.Sprintf("it was let through: status %d", a.status)
+		r.Outcome, r.Got = Differs, fmt.Sprintf("the request was allowed (status %d)", a.status)
 	}
 }

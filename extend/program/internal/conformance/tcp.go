@@ -87,14 +87,14 @@ func (r *Result) judgeFate(f fate) {
 	case r.Allowed:
 		r.Outcome = Agrees
 	default:
-		r.Outcome, r.Got = Differs, "it was let through"
+		r.Outcome, r.Got = Differs, "the connection was allowed"
 	}
 }
 
 // judgeReset takes a reset for a refusal.
 func (r *Result) judgeReset() {
 	if r.Outcome, r.Got = Agrees, ""; r.Allowed {
-		r.Outcome, r.Got = Differs, "it was refused"
+		r.Outcome, r.Got = Differs, "the connection was denied"
 	}
 }
 
@@ -131,7 +131,8 @@ func (c *Client) settle(ctx context.Context, all []Result) {
 		case somebody[r.Address]:
 			r.judgeReset()
 		default:
-			r.Outcome, r.Got = NotTried, "the waypoint resets all connections to the port, as it does where nobody is behind the Service"
+			r.Outcome, r.Got = NotTried, "the waypoint resets every connection to this port, which also happens when "+
+				"the Service has no endpoints"
 		}
 	}
 }

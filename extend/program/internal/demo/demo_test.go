@@ -37,8 +37,8 @@ func TestOnceNoticesWhatIsUnexpected(t *testing.T) {
 		t.Errorf("error %v", err)
 	}
 	for _, want := range []string{
-		"UNEXPECTED: status 200, want 403", "UNEXPECTED: status 403, want 200", `want "Hello version: v9"`,
-		`want "rbac_access_denied_matched_policy[another]"`, "0 of 4 as expected",
+		"UNEXPECTED: got status 200, expected 403", "UNEXPECTED: got status 403, expected 200", `expected "Hello version: v9"`,
+		`expected "rbac_access_denied_matched_policy[another]"`, "0 of 4 as expected",
 	} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("not printed: %s", want)

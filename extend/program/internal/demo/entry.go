@@ -50,7 +50,7 @@ type line struct {
 func newEntry(s *stack) (*entry, error) {
 	l, err := s.listen(s.o.Listen, defaultListen)
 	if err != nil {
-		return nil, fmt.Errorf("the way in: %w", err)
+		return nil, fmt.Errorf("cannot listen for requests: %w", err)
 	}
 	e := &entry{stack: s, listener: l, transports: map[line]*http.Transport{}}
 	protocols := new(http.Protocols)
@@ -193,7 +193,7 @@ func caller(m *manifests.Mesh, name string) (*manifests.Pod, error) {
 	if name == "" && first != nil {
 		return first, nil
 	}
-	return nil, fmt.Errorf("%s: there is no service account %q; there are %v", asHeader, name, m.Accounts)
+	return nil, fmt.Errorf("%s: unknown service account %q; available service accounts: %v", asHeader, name, m.Accounts)
 }
 
 // meshHost is a Host that may name a service: not the way in itself.
@@ -219,7 +219,7 @@ func destination(m *manifests.Mesh, to string) (*manifests.Service, uint16, erro
 	if host, text, err := net.SplitHostPort(to); err == nil {
 		n, err := strconv.ParseUint(text, 10, 16)
 		if err != nil {
-			return nil, 0, fmt.Errorf("%s: bad port %q", toHeader, text)
+			return nil, 0, fmt.Errorf("%s: invalid port %q", toHeader, text)
 		}
 		name, port = host, uint16(n)
 	}
@@ -232,7 +232,7 @@ func destination(m *manifests.Mesh, to string) (*manifests.Service, uint16, erro
 		for _, s := range m.Services {
 			names = append(names, s.Name+"."+s.Namespace)
 		}
-		return nil, 0, fmt.Errorf("%s: there is no service %q behind the waypoint; there are %v", toHeader, to, names)
+		return nil, 0, fmt.Errorf("%s: no service %q uses the waypoint; available services: %v", toHeader, to, names)
 	}
 	s := m.Services[i]
 	if port == 0 && len(s.Ports) > 0 {

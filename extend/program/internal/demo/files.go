@@ -11,30 +11,68 @@ import (
 	"github.com/gowaypoint/gowaypoint/extend/program/internal/demo/manifests"
 )
 
-// readFiles reads the manifests: the embedded ones, with what is in dir laid over them. notes are for the user.
-func readFiles(dir string) (files []manifests.File, notes []string, err error) {
+// readFiles reads the manifests in paths and completes them with the embedded
+// ones. The notes are for the user.
+func readFiles(paths []string) (files []manifests.File, notes []string, err error) {
 	defaults, err := embeddedFiles("default")
-	if err != nil || dir == "" {
+	if err != nil || len(paths) == 0 {
 		return defaults, nil, err
 	}
-	own, err := manifests.ReadPath(dir)
+	own, top, err := readPaths(paths)
 	if err != nil {
 		return nil, nil, err
 	}
 	files, made := manifests.Complete(own, defaults)
-	if top := manifests.Top(own); len(top) > 0 && len(top) < len(own) {
+	if len(top) > 0 && len(top) < len(own) {
 		if _, err := manifests.Load(files); err != nil { // a subfolder may hold what was never meant for the demo
 			alone, madeAlone := manifests.Complete(top, defaults)
 			if _, other := manifests.Load(alone); other == nil {
 				files, made = alone, madeAlone
-				notes = append(notes, fmt.Sprintf("subfolders are left out, since with them:\n%v", err))
+				notes = append(notes, fmt.Sprintf("ignoring subdirectories because including them causes an error:\n%v", err))
 			}
 		}
 	}
 	for _, m := range made {
-		notes = append(notes, "made up, since your manifests name it: "+m)
+		notes = append(notes, "generated because your manifests refer to it: "+m)
 	}
 	return files, notes, nil
+}
+
+// readPaths returns all manifests in paths, and those that are not in a
+// subdirectory. A file that several paths cover is read once.
+func readPaths(paths []string) (all, top []manifests.File, err error) {
+	seen := map[string]bool{}
+	for _, root := range paths {
+		files, err := manifests.ReadPath(root)
+		if err != nil {
+			return nil, nil, err
+		}
+		info, err := os.Stat(root)
+		if err != nil {
+			return nil, nil, err
+		}
+		for _, f := range files {
+			inTop, name := filepath.Base(f.Name) == f.Name, root
+			if info.IsDir() {
+				name = filepath.Join(root, f.Name)
+			}
+			absolute, err := filepath.Abs(name)
+			if err != nil {
+				return nil, nil, err
+			}
+			if seen[absolute] {
+				continue
+			}
+			seen[absolute] = true
+			if len(paths) > 1 {
+				f.Name = name // Files in different directories can have the same name.
+			}
+			if all = append(all, f); inTop {
+				top = append(top, f)
+			}
+		}
+	}
+	return all, top, nil
 }
 
 func embeddedFiles(dir string) ([]manifests.File, error) {
@@ -65,7 +103,7 @@ func Init(dir string) error {
 	for _, f := range files {
 		name := filepath.Join(dir, f.Name)
 		if _, err := os.Lstat(name); err == nil {
-			return fmt.Errorf("%s is there already", name)
+			return fmt.Errorf("%s already exists", name)
 		}
 		err = errors.Join(err, os.WriteFile(name, f.Data, 0o600))
 	}

@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/extend/program/internal/demo/manifests"
 )
 
 // ask sends a request through a demo that runs on manifests of a user's.
@@ -36,9 +38,10 @@ func ask(t *testing.T, s *stack, method, path string, header map[string]string) 
 
 func startOn(t *testing.T, o Options, files map[string]string) (s *stack, notes []string) {
 	t.Helper()
-	o.Dir = t.TempDir()
+	dir := t.TempDir()
+	o.Paths = []string{dir}
 	for name, text := range files {
-		name = filepath.Join(o.Dir, name)
+		name = filepath.Join(dir, name)
 		if err := os.MkdirAll(filepath.Dir(name), 0o750); err != nil {
 			t.Fatal(err)
 		}
@@ -47,9 +50,9 @@ func startOn(t *testing.T, o Options, files map[string]string) (s *stack, notes 
 		}
 	}
 	if len(files) == 0 {
-		o.Dir = ""
+		o.Paths = nil
 	}
-	all, notes, err := readFiles(o.Dir)
+	all, notes, err := readFiles(o.Paths)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -151,8 +154,8 @@ func TestSubfolderThatDoesNotFit(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "old", "mesh.yaml"), text, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	files, notes, err := readFiles(dir)
-	if err != nil || len(files) != 2 || !strings.Contains(notes[0], "defined twice") {
+	files, notes, err := readFiles([]string{dir})
+	if err != nil || len(files) != 2 || !strings.Contains(notes[0], "duplicate definition") {
 		t.Errorf("%v, %d files, %q", err, len(files), notes)
 	}
 }
@@ -214,5 +217,33 @@ spec:
 	}
 	if status, body := ask(t, s, "GET", "/hello", nil); status != 502 { // there is no connection, and so no answer
 		t.Errorf("%d %s", status, body)
+	}
+}
+
+// Repeated -f flags add up, even if two files have the same name, and a file
+// that is covered twice is read once.
+func TestSeveralPaths(t *testing.T) {
+	dirs := []string{t.TempDir(), t.TempDir()}
+	for i, name := range []string{"first", "second"} {
+		policy := "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name + "}\n" +
+			"spec: {targetRefs: [{kind: Service, group: \"\", name: helloworld}], rules: [{}]}\n"
+		if err := os.WriteFile(filepath.Join(dirs[i], "policy.yaml"), []byte(policy), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	files, _, err := readFiles([]string{filepath.Join(dirs[0], "policy.yaml"), dirs[1], dirs[0]})
+	if err != nil {
+		t.Fatal(err)
+	}
+	mesh, err := manifests.Load(files)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var names []string
+	for _, p := range mesh.Policies {
+		names = append(names, p.Name)
+	}
+	if got := strings.Join(names, " "); got != "first second" {
+		t.Errorf("got policies %q, want first and second", got)
 	}
 }

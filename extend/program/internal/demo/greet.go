@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 
 	"github.com/gowaypoint/gowaypoint/extend/program/internal/demo/manifests"
 )
@@ -11,9 +12,9 @@ import (
 // greet says what there is and where, with requests that the mesh answers.
 func (s *stack) greet(out io.Writer) {
 	m := s.mesh.Load()
-	from := "the embedded manifests (use -f dir for your own)"
-	if s.o.Dir != "" {
-		from = s.o.Dir + " (reloaded when it changes)"
+	from := "the built-in manifests (use -f to load your own)"
+	if len(s.o.Paths) > 0 {
+		from = strings.Join(s.o.Paths, ", ") + " (reloaded on changes)"
 	}
 	fmt.Fprintf(out, "waypoint %s/%s is ready, configured from %s\n\n", m.Waypoint.Namespace, m.Waypoint.Name, from)
 	for _, svc := range m.Services {
@@ -27,14 +28,14 @@ func (s *stack) greet(out io.Writer) {
 		fmt.Fprintf(out, "  policy   %s/%s  %s\n", p.Namespace, p.Name, p.Spec.GetAction())
 	}
 	in := "http://" + s.entry.addr()
-	fmt.Fprintf(out, "\n  way in   %s\n", in)
+	fmt.Fprintf(out, "\n  listen   %s\n", in)
 	s.showExamples(out, m, in)
 	fmt.Fprintf(out, "  metrics  http://%s/stats/prometheus\n", s.admin.PrometheusAddr())
-	fmt.Fprintf(out, "  page     http://%s   services, and requests as they end\n", s.admin.AdminAddr())
+	fmt.Fprintf(out, "  UI       http://%s   services and live requests\n", s.admin.AdminAddr())
 	fmt.Fprintf(out, "  admin    http://%s/config_dump, /clusters, /listeners\n", s.admin.AdminAddr())
 	fmt.Fprintf(out, "  live     waypoint top --admin http://%s\n", s.admin.AdminAddr())
-	fmt.Fprintf(out, "  census   http://%s/census\n", s.admin.AdminAddr())
-	fmt.Fprintf(out, "  traces   OTLP/gRPC, every request, to a collector of the demo at %s\n", s.spans.addr())
+	fmt.Fprintf(out, "  census   http://%s/census   unsupported configuration\n", s.admin.AdminAddr())
+	fmt.Fprintf(out, "  traces   every request is sent over OTLP/gRPC to the demo's collector at %s\n", s.spans.addr())
 	fmt.Fprintf(out, "  log      %s\n\n", s.logFile)
 }
 
@@ -53,7 +54,7 @@ func (s *stack) showExamples(out io.Writer, m *manifests.Mesh, in string) {
 		}
 	}
 	if allowed == nil {
-		fmt.Fprintf(out, "           no request to %s was found that the policies allow\n", service.Name)
+		fmt.Fprintf(out, "           found no request to %s that the policies allow\n", service.Name)
 		return
 	}
 	line := func(what string, e *example) {

@@ -51,7 +51,7 @@ func (s *stack) awaitInForce(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return fmt.Errorf("the waypoint does not take the configuration: %s", missing)
+			return fmt.Errorf("the waypoint did not apply the configuration: %s", missing)
 		case <-time.After(2 * time.Millisecond):
 		}
 	}
@@ -70,14 +70,14 @@ func (s *stack) missing() (string, error) {
 	for _, t := range []string{xdsclient.TypeCluster, xdsclient.TypeEndpoint, xdsclient.TypeListener} {
 		snap := s.server.XDS().Snapshot(t)
 		if snap.LastError != "" && snap.LastErrorTime.After(s.putAt) {
-			return "", fmt.Errorf("the waypoint refuses it: %s", snap.LastError)
+			return "", fmt.Errorf("the waypoint rejected the configuration: %s", snap.LastError)
 		}
 		got := map[string]xdsclient.Entry{}
 		for _, e := range snap.Entries {
 			got[e.Name] = e
 		}
 		if len(got) != len(s.resources[t]) {
-			return fmt.Sprintf("%s: %d resources, not %d", t, len(got), len(s.resources[t])), nil
+			return fmt.Sprintf("%s: got %d resources, expected %d", t, len(got), len(s.resources[t])), nil
 		}
 		for name, want := range s.resources[t] {
 			e := got[name]

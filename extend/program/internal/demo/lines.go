@@ -171,7 +171,7 @@ func (x *exchange) text(why string) string {
 	case x.err != nil:
 		fmt.Fprintf(&b, "→ failed: %v", x.err)
 	case strings.HasPrefix(x.log.Details, "rbac_access_denied"):
-		fmt.Fprintf(&b, "→ %d REFUSED  %s", x.status, x.log.Details)
+		fmt.Fprintf(&b, "→ %d DENIED  %s", x.status, x.log.Details)
 	default:
 		fmt.Fprintf(&b, "→ %d", x.status)
 		if x.instance != "" {

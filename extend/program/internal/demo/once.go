@@ -15,7 +15,7 @@ import (
 )
 
 // ErrUnexpected is returned by Once when an answer was not the expected one.
-var ErrUnexpected = errors.New("not every answer was the expected one")
+var ErrUnexpected = errors.New("some responses were not as expected")
 
 // result is what came of a probe.
 type result struct {
@@ -34,8 +34,8 @@ func Once(ctx context.Context, o Options) error {
 }
 
 func once(ctx context.Context, o Options, scenario []step) error {
-	if o.Dir != "" {
-		return errors.New("--once has a scenario of its own: use it without -f")
+	if len(o.Paths) > 0 {
+		return errors.New("--once runs a built-in scenario and cannot be used with -f")
 	}
 	base, err := embeddedFiles("default")
 	if err != nil {
@@ -47,7 +47,7 @@ func once(ctx context.Context, o Options, scenario []step) error {
 		return err
 	}
 	defer s.Close()
-	fmt.Fprintf(o.Out, "control plane, CA, waypoint, client and destination are up after %s\n\n", time.Since(began).Round(time.Millisecond))
+	fmt.Fprintf(o.Out, "started the control plane, CA, waypoint, client and destination in %s\n\n", time.Since(began).Round(time.Millisecond))
 	var results []*result
 	byID := map[string]*result{}
 	seen := s.lines.watch()
@@ -82,7 +82,7 @@ func once(ctx context.Context, o Options, scenario []step) error {
 	}
 	fmt.Fprintf(o.Out, "%d of %d as expected\n", len(results)-bad, len(results))
 	if bad > 0 {
-		fmt.Fprintf(o.Out, "the waypoint's log: %s\n", s.logFile)
+		fmt.Fprintf(o.Out, "waypoint log: %s\n", s.logFile)
 		return ErrUnexpected
 	}
 	s.dropLog()
@@ -181,17 +181,17 @@ func (r *result) check() {
 	switch {
 	case r.problem != "":
 	case r.status != r.wantStatus:
-		r.problem = fmt.Sprintf("status %d, want %d", r.status, r.wantStatus)
+		r.problem = fmt.Sprintf("got status %d, expected %d", r.status, r.wantStatus)
 	case r.method != http.MethodHead && !strings.Contains(r.body, r.wantBody):
-		r.problem = fmt.Sprintf("body %q, want %q", r.body, r.wantBody)
+		r.problem = fmt.Sprintf("got body %q, expected %q", r.body, r.wantBody)
 	case r.policy != r.wantDetails:
-		r.problem = fmt.Sprintf("details %q, want %q", r.policy, r.wantDetails)
+		r.problem = fmt.Sprintf("got details %q, expected %q", r.policy, r.wantDetails)
 	}
 }
 
 func printTable(out io.Writer, results []*result) {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
-	fmt.Fprintf(w, "  request\twho\texpected\tgot\tdecided by\t\n")
+	fmt.Fprintf(w, "  request\tclient\texpected\tgot\tdecided by\t\n")
 	last := ""
 	for _, r := range results {
 		if r.step != last {
@@ -229,9 +229,9 @@ func brief(s string) string {
 func (s *stack) awaitSpans(out io.Writer) error {
 	for end := time.Now().Add(8 * time.Second); time.Now().Before(end); time.Sleep(20 * time.Millisecond) {
 		if n, name := s.spans.received(); n > 0 {
-			fmt.Fprintf(out, "\n%d spans reached the collector; the last is of %s\n", n, name)
+			fmt.Fprintf(out, "\nthe collector received %d spans; the last one is from %s\n", n, name)
 			return nil
 		}
 	}
-	return errors.New("no span reached the demo's collector")
+	return errors.New("the demo's collector received no spans")
 }

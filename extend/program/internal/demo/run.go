@@ -7,7 +7,7 @@ import (
 
 // Run starts the demo and serves until ctx ends: it prints a line for each request and takes changes of the manifests.
 func Run(ctx context.Context, o Options) error {
-	files, notes, err := readFiles(o.Dir)
+	files, notes, err := readFiles(o.Paths)
 	if err != nil {
 		return err
 	}
@@ -17,8 +17,8 @@ func Run(ctx context.Context, o Options) error {
 	}
 	defer s.Close()
 	changed := make(chan struct{}, 1)
-	if o.Dir != "" {
-		stop, err := watch(o.Dir, changed)
+	for _, path := range o.Paths {
+		stop, err := watch(path, changed)
 		if err != nil {
 			return err
 		}
@@ -46,17 +46,17 @@ func Run(ctx context.Context, o Options) error {
 
 // reload takes the manifests as they are now. What is wrong with them is printed, and the former ones stay in force.
 func (s *stack) reload(ctx context.Context) {
-	files, notes, err := readFiles(s.o.Dir)
+	files, notes, err := readFiles(s.o.Paths)
 	if err == nil {
 		err = s.apply(ctx, files)
 	}
 	if err != nil {
-		fmt.Fprintf(s.o.Out, "manifests not taken, the former ones stay in force:\n%v\n", err)
+		fmt.Fprintf(s.o.Out, "failed to reload the manifests; the previous configuration stays in effect:\n%v\n", err)
 		return
 	}
 	m := s.mesh.Load()
 	s.say(append(notes, m.LeftOut...))
-	fmt.Fprintf(s.o.Out, "manifests in force: %d services, %d policies, %d routes\n", len(m.Services), len(m.Policies), len(m.Routes))
+	fmt.Fprintf(s.o.Out, "applied manifests: %d services, %d policies, %d routes\n", len(m.Services), len(m.Policies), len(m.Routes))
 }
 
 func (s *stack) say(notes []string) {

@@ -45,16 +45,16 @@ func by(as string, p probe) probe {
 }
 
 var scenario = []step{
-	{title: "everybody may GET (policy.yaml)", probes: []probe{
+	{title: "allow GET from all clients (policy.yaml)", probes: []probe{
 		get("v1"), get("v2"), refused("POST"), refused("PUT"), refused("DELETE"), refused("PATCH"), refused("HEAD"),
 	}},
 	{title: "no policy", without: "policy.yaml", probes: []probe{
 		get("v1"), get("v2"), passes("POST"), passes("PUT"), passes("DELETE"), passes("HEAD"),
 	}},
-	{title: "admin may POST too (admin-may-post.yaml)", with: []string{"admin-may-post.yaml"}, probes: []probe{
+	{title: "also allow POST from admin (admin-may-post.yaml)", with: []string{"admin-may-post.yaml"}, probes: []probe{
 		get("v1"), refused("POST"), by("admin", passes("POST")), by("admin", refused("DELETE")), by("admin", passes("GET")),
 	}},
-	{title: "nobody but admin sees /internal (deny-internal.yaml)", with: []string{"deny-internal.yaml"}, probes: []probe{
+	{title: "deny /internal except for admin (deny-internal.yaml)", with: []string{"deny-internal.yaml"}, probes: []probe{
 		get("v1"),
 		{method: "GET", path: "/internal/x", wantStatus: 403, wantBody: denied,
 			wantDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]"},
@@ -62,7 +62,7 @@ var scenario = []step{
 			wantDetails: "rbac_access_denied_matched_policy[ns[default]-policy[deny-internal]-rule[0]]"},
 		{method: "GET", path: "/internal/x", as: "admin", wantStatus: 200, wantBody: "GET /internal/x", wantDetails: upstream},
 	}},
-	{title: "routes by header and path (route-by-header.yaml)", with: []string{"route-by-header.yaml"}, probes: []probe{
+	{title: "route by header and path (route-by-header.yaml)", with: []string{"route-by-header.yaml"}, probes: []probe{
 		{method: "GET", path: "/hello", wantStatus: 200, wantBody: "Hello version: v1", wantDetails: upstream},
 		{method: "GET", path: "/hello", header: map[string]string{"x-version": "v2"}, wantStatus: 200, wantBody: "Hello version: v2", wantDetails: upstream},
 		{method: "GET", path: "/hello", header: map[string]string{"x-version": "v3"}, wantStatus: 200, wantBody: "Hello version: v1", wantDetails: upstream},
@@ -70,8 +70,8 @@ var scenario = []step{
 		{method: "GET", path: "/old/page", wantStatus: 301, wantBody: "/hello", wantDetails: "direct_response"},
 		{method: "POST", path: "/old/page", wantStatus: 403, wantBody: denied, wantDetails: noAllow},
 	}},
-	{title: "only from addresses of pods (deny-strangers.yaml)", with: []string{"deny-strangers.yaml"}, probes: []probe{
+	{title: "deny clients outside the pod IP range (deny-strangers.yaml)", with: []string{"deny-strangers.yaml"}, probes: []probe{
 		passes("GET"), refused("POST"),
 	}},
-	{title: "everybody may GET, again", probes: []probe{get("v1"), get("v2"), refused("POST")}},
+	{title: "back to the first policy (policy.yaml)", probes: []probe{get("v1"), get("v2"), refused("POST")}},
 }

@@ -34,8 +34,9 @@ var embedded embed.FS
 
 // Options are those of the command.
 type Options struct {
-	// Dir holds manifests, or is one, which are laid over the embedded ones unless they are a whole mesh; "" takes the embedded ones alone.
-	Dir string
+	// Paths are manifest files or directories. Their manifests are added to the
+	// embedded ones, unless they describe a whole mesh.
+	Paths []string
 	// Backends are host:port by the name of a Service, <name> or <name>.<namespace>: programs of the user's in place of the demo's.
 	Backends map[string]string
 	// Listen is the way in; default 127.0.0.1:8080, or any port when that is taken.
@@ -190,7 +191,7 @@ func (s *stack) startControlPlane(ctx context.Context) error {
 	s.control = control
 	go func() {
 		if err := control.Serve(l); err != nil {
-			s.log.Error("control plane ended", "error", err)
+			s.log.Error("control plane stopped", "error", err)
 		}
 	}()
 	s.closers = append(s.closers, control.Close)
@@ -200,7 +201,7 @@ func (s *stack) startControlPlane(ctx context.Context) error {
 // put makes a mesh the one in force, as far as the demo's own parts go. The waypoint follows; see inForce.
 func (s *stack) put(mesh *manifests.Mesh) error {
 	if old := s.mesh.Load(); old != nil && old.Waypoint != mesh.Waypoint {
-		return fmt.Errorf("the waypoint was %s/%s at start and cannot be another one now; start the demo anew", old.Waypoint.Namespace, old.Waypoint.Name)
+		return fmt.Errorf("the waypoint cannot be changed from %s/%s while the demo is running; restart the demo", old.Waypoint.Namespace, old.Waypoint.Name)
 	}
 	resources, err := controlplane.Build(mesh, controlplane.Options{AccessLog: s.accessLog(), Collector: s.spans.addr(), JWKS: s.issuer.jwks})
 	if err != nil {
@@ -271,7 +272,7 @@ func (s *stack) startWaypoint(ctx context.Context, w manifests.Waypoint) error {
 	s.closers = append(s.closers, func() { stop(); wg.Wait(); store.Close() })
 	wg.Go(func() {
 		if err := s.server.Run(run); err != nil {
-			s.log.Error("the waypoint ended", "error", err)
+			s.log.Error("waypoint stopped", "error", err)
 		}
 	})
 	return s.startAdmin(run, &wg, b, stop)
@@ -289,7 +290,7 @@ func (s *stack) startAdmin(ctx context.Context, wg *sync.WaitGroup, b *bootstrap
 	}
 	wg.Go(func() {
 		if err := s.admin.Run(ctx); err != nil {
-			s.log.Error("the admin ports ended", "error", err)
+			s.log.Error("admin server stopped", "error", err)
 		}
 	})
 	return nil

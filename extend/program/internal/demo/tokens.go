@@ -38,10 +38,10 @@ func newIssuer() (*issuer, error) {
 func (i *issuer) token(m *manifests.Mesh, text string) (string, map[string]any, error) {
 	claims := map[string]any{}
 	if err := json.Unmarshal([]byte(text), &claims); err != nil {
-		return "", nil, fmt.Errorf("%s: want claims in JSON, such as {\"role\":\"admin\"}: %w", claimsHeader, err)
+		return "", nil, fmt.Errorf("%s: expected JSON claims such as {\"role\":\"admin\"}: %w", claimsHeader, err)
 	}
 	if len(m.Authentications) == 0 {
-		return "", nil, errors.New(claimsHeader + ": there is no RequestAuthentication that could look at a token")
+		return "", nil, errors.New(claimsHeader + " requires a RequestAuthentication in the manifests")
 	}
 	add := func(name string, value any) {
 		if _, there := claims[name]; !there {

@@ -42,7 +42,7 @@ func (c Command) Run(ctx context.Context, stdin string, args ...string) ([]byte,
 	out, err := cmd.Output()
 	switch {
 	case errors.Is(err, exec.ErrNotFound):
-		return nil, fmt.Errorf("%w: install it, or name it with --kubectl", err)
+		return nil, fmt.Errorf("%w: install kubectl, or set its path with --kubectl", err)
 	case err != nil:
 		return nil, c.failed(args, err, &said)
 	}

@@ -38,7 +38,7 @@ func local(folder string, seen map[string]bool) error {
 	}
 	for _, name := range files(k) {
 		if address.MatchString(name) {
-			return fmt.Errorf("%s names %s, which is not here", folder, name)
+			return fmt.Errorf("%s refers to %s, which is not available locally", folder, name)
 		}
 	}
 	for _, list := range [][]string{k.Resources, k.Bases, k.Components, k.Generators, k.Transformers, k.Validators, k.Configurations, k.Crds} { //nolint:staticcheck // bases are old, and still in use
@@ -47,7 +47,7 @@ func local(folder string, seen map[string]bool) error {
 			info, err := os.Stat(path)
 			switch {
 			case err != nil:
-				return fmt.Errorf("%s names %s, which is not here", folder, name)
+				return fmt.Errorf("%s refers to %s, which is not available locally", folder, name)
 			case !info.IsDir():
 			default:
 				if err := local(path, seen); err != nil {
@@ -98,5 +98,5 @@ func read(folder string) (*types.Kustomization, error) {
 		}
 		return k, err
 	}
-	return nil, fmt.Errorf("%s has no kustomization", folder)
+	return nil, fmt.Errorf("%s has no kustomization file", folder)
 }

@@ -55,7 +55,7 @@ func TestNothingIsFetched(t *testing.T) {
 		"openapi: {path: '" + address + "'}",
 	} {
 		dir := write(t, map[string]string{"base/kustomization.yaml": text, "prod/kustomization.yaml": "resources: [../base]"})
-		if _, err := Build(filepath.Join(dir, "prod")); err == nil || !strings.Contains(err.Error(), address+", which is not here") {
+		if _, err := Build(filepath.Join(dir, "prod")); err == nil || !strings.Contains(err.Error(), address+", which is not available locally") {
 			t.Errorf("%s: %v", text, err)
 		}
 	}

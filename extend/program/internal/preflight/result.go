@@ -93,7 +93,7 @@ func Check(d *Dump, extensions []extend.Extension) (*Result, error) {
 		r.Remarks = append(r.Remarks, Remark{n.Text, 1, n.Resource})
 	}
 	for _, text := range d.unknown {
-		add("", Finding{What: "Envoy is newer than this program", Why: text})
+		add("", Finding{What: "Envoy is newer than this gowaypoint version", Why: text})
 	}
 	for _, h := range slices.Sorted(maps.Keys(services)) {
 		slices.SortStableFunc(services[h], func(a, b Finding) int { return order(b.Refused) - order(a.Refused) })
@@ -140,8 +140,8 @@ var kinds = []struct{ message, kind string }{
 	{"envoy.extensions.filters.http.rbac.", "AuthorizationPolicy"},
 	{"envoy.extensions.filters.network.rbac.", "AuthorizationPolicy"},
 	{"envoy.config.rbac.", "AuthorizationPolicy"},
-	{"envoy.extensions.filters.http.ext_authz.", "extensionProviders of the mesh"},
-	{"envoy.extensions.filters.network.ext_authz.", "extensionProviders of the mesh"},
+	{"envoy.extensions.filters.http.ext_authz.", "MeshConfig.extensionProviders"},
+	{"envoy.extensions.filters.network.ext_authz.", "MeshConfig.extensionProviders"},
 	{"envoy.config.trace.", "Telemetry"},
 	{"envoy.type.tracing.", "Telemetry"},
 	{"envoy.config.accesslog.", "Telemetry"},

@@ -43,7 +43,7 @@ func (r *Result) Text() string {
 		var hosts []string
 		for _, o := range r.Services[i:] {
 			if findings(o.Findings) == text {
-				hosts = append(hosts, plain(cmp.Or(o.Host, "every service")))
+				hosts = append(hosts, plain(cmp.Or(o.Host, "all services")))
 			}
 		}
 		if n := len(hosts); n > shown {
@@ -52,14 +52,14 @@ func (r *Result) Text() string {
 		fmt.Fprintf(&b, "%s\n%s\n", strings.Join(hosts, ", "), text)
 	}
 	for _, m := range r.Remarks {
-		fmt.Fprintf(&b, "remark: %s (%s", plain(m.Text), plain(m.Part))
+		fmt.Fprintf(&b, "note: %s (%s", plain(m.Text), plain(m.Part))
 		if m.Parts > 1 {
 			fmt.Fprintf(&b, ", and %d more", m.Parts-1)
 		}
 		b.WriteString(")\n")
 	}
 	same, differ, refused := r.Counts()
-	fmt.Fprintf(&b, "%d services: %d as now, %d with a difference, %d with something refused\n", same+differ+refused, same, differ, refused)
+	fmt.Fprintf(&b, "%d services: %d unchanged, %d with differences, %d failing closed\n", same+differ+refused, same, differ, refused)
 	return b.String()
 }
 
@@ -69,15 +69,15 @@ const shown = 3
 func findings(list []Finding) string {
 	var b strings.Builder
 	for _, f := range list {
-		verdict, do := "differs", "nothing, if nobody relies on it"
+		verdict, do := "differs", "none, unless you rely on this setting"
 		if f.Refused {
-			verdict, do = "refused", "take the setting away, or leave this waypoint to Envoy"
+			verdict, do = "fails closed", "remove the setting, or keep this waypoint on Envoy"
 		}
-		fmt.Fprintf(&b, "  %s  %s: %s\n", verdict, plain(f.What), plain(f.Why))
+		fmt.Fprintf(&b, "  %s: %s: %s\n", verdict, plain(f.What), plain(f.Why))
 		if len(f.Asked) > 0 {
-			fmt.Fprintf(&b, "           asked for by %s\n", plain(strings.Join(f.Asked, ", ")))
+			fmt.Fprintf(&b, "    configured by: %s\n", plain(strings.Join(f.Asked, ", ")))
 		}
-		fmt.Fprintf(&b, "           to do: %s\n", do)
+		fmt.Fprintf(&b, "    action: %s\n", do)
 	}
 	return b.String()
 }

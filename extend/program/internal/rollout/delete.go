@@ -53,11 +53,11 @@ func (f *Found) remove(waypoint string) (steps []Step, notes []string, err error
 	g := f.gateway(waypoint)
 	switch {
 	case g == nil && len(steps) == 0:
-		return nil, nil, fmt.Errorf("there is no Gateway %s in namespace %s%s", waypoint, f.name(), others(f.waypoints()))
+		return nil, nil, fmt.Errorf("Gateway %s not found in namespace %s%s", waypoint, f.name(), others(f.waypoints()))
 	case g == nil:
-		notes = append(notes, "there is no Gateway "+waypoint+", and labels lead to it")
+		notes = append(notes, "Gateway "+waypoint+" does not exist, but labels still refer to it")
 	case g.Spec.GatewayClassName != waypointClass:
-		return nil, nil, fmt.Errorf("Gateway %s is no waypoint: it is of class %s", waypoint, g.Spec.GatewayClassName) //nolint:staticcheck // a kind's name
+		return nil, nil, fmt.Errorf("Gateway %s is not a waypoint: its class is %s", waypoint, g.Spec.GatewayClassName) //nolint:staticcheck // a kind's name
 	default:
 		steps = append(steps, Step{
 			Args:   []string{"delete", "gateway.gateway.networking.k8s.io", waypoint, "-n", f.name()},
@@ -66,11 +66,13 @@ func (f *Found) remove(waypoint string) (steps []Step, notes []string, err error
 	}
 	for _, p := range f.extensions {
 		if refs := p.targets(); len(refs) == 1 && p.names(waypoint) {
-			notes = append(notes, fmt.Sprintf("%s %s names no other Gateway than %s: without it, it holds nowhere", p.Kind, p.Metadata.Name, waypoint))
+			notes = append(notes, fmt.Sprintf("%s %s targets only Gateway %s and will have no effect once the "+
+				"Gateway is deleted", p.Kind, p.Metadata.Name, waypoint))
 		}
 	}
 	if len(f.unseen) > 0 && g != nil {
-		notes = append(notes, "other namespaces cannot be read, which may have policies for all waypoints, or labels that lead to this one: "+f.unseen[0])
+		notes = append(notes, "cannot check other namespaces for mesh-wide policies or for labels that refer to this "+
+			"waypoint: "+f.unseen[0])
 	}
 	return steps, notes, nil
 }

@@ -123,7 +123,7 @@ func (s state) read() (*manifest.Set, error) {
 	}
 	set, err := manifest.Read(sources, manifest.Options{})
 	if err != nil {
-		return nil, fmt.Errorf("who enforces which policy cannot be told: %w", err)
+		return nil, fmt.Errorf("cannot determine where the policies are enforced: %w", err)
 	}
 	set.Mesh.Partial = false // the namespace has been read in full
 	return set, nil

@@ -38,7 +38,7 @@ func (f *Found) labelPods(pods []*object, waypoint string) (steps []Step, notes 
 		if key := maker.Kind + maker.Metadata.Name; done[key] {
 			continue
 		} else if done[key] = true; maker.Kind == "Job" {
-			notes = append(notes, fmt.Sprintf("Job %s runs to its end as it is: its pods cannot be changed", maker.Metadata.Name))
+			notes = append(notes, fmt.Sprintf("Job %s is left unchanged because a Job's pod template is immutable", maker.Metadata.Name))
 			continue
 		}
 		steps = append(steps, patched(maker, nest(path, meta)))
@@ -64,10 +64,10 @@ func (f *Found) maker(pod *object) (maker *object, path []string, err error) {
 		}
 		o := at.Metadata.Owners[i]
 		if o.Kind == "Node" {
-			return nil, nil, fmt.Errorf("Pod %s is made by a file of its node: label it there", pod.Metadata.Name) //nolint:staticcheck // a kind's name
+			return nil, nil, fmt.Errorf("Pod %s is a static pod: add the label to its manifest on the node", pod.Metadata.Name) //nolint:staticcheck // a kind's name
 		}
 		if at, err = f.get(resource(o), o.Name); err != nil {
-			return nil, nil, fmt.Errorf("who keeps the labels of pod %s: %w", pod.Metadata.Name, err)
+			return nil, nil, fmt.Errorf("cannot read the owner of pod %s: %w", pod.Metadata.Name, err)
 		}
 	}
 	if at == pod {
@@ -90,7 +90,8 @@ func (f *Found) maker(pod *object) (maker *object, path []string, err error) {
 			return at, path, nil
 		}
 	}
-	return nil, nil, fmt.Errorf("the pods of %s %s get their labels from it, and where it keeps them is not known: label them %s there, and leave --for all out",
+	return nil, nil, fmt.Errorf("cannot find the pod template of %s %s: add the label %s to its pods yourself and "+
+		"run the command without --for all",
 		at.Kind, at.Metadata.Name, useWaypoint)
 }
 

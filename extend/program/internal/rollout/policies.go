@@ -44,7 +44,8 @@ func (f *Found) attach(to place, objects []*object) (steps []Step, notes []strin
 		switch {
 		case old == place{} || old == to:
 		case old.namespace != to.namespace:
-			return nil, nil, fmt.Errorf("%s goes through a waypoint of namespace %s, whose policies cannot hold for one of %s: take the label %s away first", moved.Metadata.Name, old.namespace, to.namespace, useNamespace)
+			return nil, nil, fmt.Errorf("%s uses a waypoint in namespace %s, whose policies cannot apply to a "+
+				"waypoint in namespace %s: remove the label %s first", moved.Metadata.Name, old.namespace, to.namespace, useNamespace)
 		case !slices.Contains(left, old.name):
 			left = append(left, old.name)
 		}
@@ -53,7 +54,8 @@ func (f *Found) attach(to place, objects []*object) (steps []Step, notes []strin
 		return nil, nil, nil
 	}
 	if f.unread != nil {
-		return nil, nil, fmt.Errorf("what holds for waypoint %s alone might refuse requests that %s would let through, and it cannot all be read: get the right to read it, or have somebody do this who has it\n%s",
+		return nil, nil, fmt.Errorf("cannot read all resources that may target waypoint %s, so waypoint %s might "+
+			"allow requests that are denied today; rerun the command with permission to read them:\n%s",
 			strings.Join(left, ", "), to.name, strings.Join(f.unread, "\n"))
 	}
 	if err := f.guarded(left, to.name); err != nil {
@@ -65,14 +67,16 @@ func (f *Found) attach(to place, objects []*object) (steps []Step, notes []strin
 		}
 		refs := append(p.targets(), targetRef{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: to.name})
 		if len(refs) > mostTargets {
-			return nil, nil, fmt.Errorf("%s %s has to hold for Gateway %s, too, and has %d targetRefs already, the most that Istio takes: make a second one of it that names %[3]s", p.Kind, p.Metadata.Name, to.name, mostTargets)
+			return nil, nil, fmt.Errorf("%s %s must also target Gateway %s, but already has Istio's maximum of %d "+
+				"targetRefs: create a copy of it that targets %[3]s", p.Kind, p.Metadata.Name, to.name, mostTargets)
 		}
 		spec := fields{"targetRefs": refs}
 		if p.Spec.TargetRef != nil {
 			spec["targetRef"] = nil // only one of the two may be there
 		}
 		steps = append(steps, patched(&p, fields{"spec": spec}))
-		notes = append(notes, fmt.Sprintf("%s %s names Gateway %s, too: write that into its file, or the next time that the file is applied it no longer holds", p.Kind, p.Metadata.Name, to.name))
+		notes = append(notes, fmt.Sprintf("%s %s is patched to also target Gateway %s: add this targetRef to its "+
+			"manifest, or the next kubectl apply will remove it", p.Kind, p.Metadata.Name, to.name))
 	}
 	return steps, notes, nil
 }
@@ -88,7 +92,8 @@ func (f *Found) guarded(left []string, waypoint string) error {
 	}
 	for _, old := range left {
 		if i := chooses(old); i >= 0 && chooses(waypoint) < 0 {
-			return fmt.Errorf("NetworkPolicy %s says who may connect to waypoint %s, and nothing does for %s: make one whose podSelector has %s: %[3]s first",
+			return fmt.Errorf("NetworkPolicy %s restricts access to waypoint %s, but no NetworkPolicy covers "+
+				"waypoint %s: first create one with the podSelector %s: %[3]s",
 				f.networkPolicies[i].Metadata.Name, old, waypoint, gatewayName)
 		}
 	}

@@ -25,7 +25,7 @@ func TestPoliciesGoOnHolding(t *testing.T) {
 	f := shop(t, "waypoint", naming...)
 	o := Options{Account: "cart", For: "service", Percent: 100}
 	steps, notes, err := Apply(f, o)
-	if got := changes(steps); err != nil || !strings.HasPrefix(got, attached+"apply") || !strings.Contains(strings.Join(notes, "\n"), "write that into its file") {
+	if got := changes(steps); err != nil || !strings.HasPrefix(got, attached+"apply") || !strings.Contains(strings.Join(notes, "\n"), "add this targetRef to its manifest") {
 		t.Errorf("%v\n%s\n%q", err, got, notes)
 	}
 	if lost, err := f.Lost(steps); err != nil || len(lost) > 0 {
@@ -41,12 +41,12 @@ func TestPoliciesGoOnHolding(t *testing.T) {
 // A Service does not leave its waypoint as long as something that holds there cannot be made to hold at the new one.
 func TestServicesStay(t *testing.T) {
 	for want, change := range map[string]func(*Found){
-		"waypoint of namespace infra": func(f *Found) { f.Namespace.Metadata.Labels[useNamespace] = "infra" },
-		"cannot all be read":          func(f *Found) { f.unread = []string{"forbidden"} },
-		"the most that Istio takes": func(f *Found) {
+		"waypoint in namespace infra": func(f *Found) { f.Namespace.Metadata.Labels[useNamespace] = "infra" },
+		"cannot read all resources":   func(f *Found) { f.unread = []string{"forbidden"} },
+		"Istio's maximum of 16 targetRefs": func(f *Found) {
 			f.extensions = found(t, `{"kind":"EnvoyFilter","metadata":{"name":"lua","namespace":"shop"},"spec":{"targetRefs":[`+gatewayRef+strings.Repeat(`,{"kind":"Service","name":"x"}`, 15)+`]}}`).extensions
 		},
-		"NetworkPolicy web says": func(f *Found) {
+		"NetworkPolicy web restricts access": func(f *Found) {
 			f.networkPolicies = found(t, `{"kind":"NetworkPolicy","metadata":{"name":"all"}}
 {"kind":"NetworkPolicy","metadata":{"name":"web"},"spec":{"podSelector":{"matchLabels":{"gateway.networking.k8s.io/gateway-name":"waypoint"}}}}`).networkPolicies
 		},

@@ -53,10 +53,11 @@ func (o *Options) complete(f *Found) (place, error) {
 		o.Waypoint = WaypointName(o.Account)
 	}
 	if len(o.Waypoint) > longestName || !nameOfService.MatchString(o.Waypoint) || o.Waypoint == "none" {
-		return place{}, fmt.Errorf("%q cannot be a waypoint's name: a Service is made of it, which has up to %d lower-case letters, digits and dashes, and begins with a letter", o.Waypoint, longestName)
+		return place{}, fmt.Errorf("invalid waypoint name %q: must start with a letter and have at most %d lowercase "+
+			"letters, digits and dashes", o.Waypoint, longestName)
 	}
 	if g := f.gateway(o.Waypoint); g != nil && g.Spec.GatewayClassName != waypointClass {
-		return place{}, fmt.Errorf("Gateway %s is there, and no waypoint: it is of class %s", o.Waypoint, g.Spec.GatewayClassName) //nolint:staticcheck // a kind's name
+		return place{}, fmt.Errorf("Gateway %s already exists and is not a waypoint: its class is %s", o.Waypoint, g.Spec.GatewayClassName) //nolint:staticcheck // a kind's name
 	}
 	return place{f.name(), o.Waypoint}, nil
 }
@@ -64,10 +65,10 @@ func (o *Options) complete(f *Found) (place, error) {
 // Apply makes a waypoint for the pods that run as a service account, and the Services that lead to them. notes say what else happens.
 func Apply(f *Found, o Options) (steps []Step, notes []string, err error) {
 	if o.For != "service" && o.For != "workload" && o.For != "all" {
-		return nil, nil, fmt.Errorf("a waypoint is for service, workload or all, and not for %q", o.For)
+		return nil, nil, fmt.Errorf("invalid --for value %q: must be service, workload or all", o.For)
 	}
 	if o.Image != "" && !strings.Contains(o.Image, "/") {
-		return nil, nil, fmt.Errorf("image %s has no slash: Istio passes over such a name, and runs Envoy", o.Image)
+		return nil, nil, fmt.Errorf("image name %s must contain a slash; otherwise Istio ignores it and runs Envoy", o.Image)
 	}
 	to, err := o.complete(f)
 	if err != nil {
@@ -81,7 +82,8 @@ func Apply(f *Found, o Options) (steps []Step, notes []string, err error) {
 	case o.For == "workload":
 		services = nil
 	case len(services) == 0:
-		return nil, nil, fmt.Errorf("no Service leads to the pods that run as %s: take --for workload for what is sent to their own addresses", o.Account)
+		return nil, nil, fmt.Errorf("no Service selects the pods of service account %s: use --for workload to handle "+
+			"traffic sent to their pod IPs", o.Account)
 	}
 	var moved []*object
 	if o.Percent > 0 {
@@ -109,11 +111,13 @@ func Apply(f *Found, o Options) (steps []Step, notes []string, err error) {
 	}
 	steps = append(steps, sent...)
 	if o.For == "service" {
-		notes = append(notes, "what is sent to the pods' own addresses does not go through the waypoint; --for all takes that too, and restarts the pods")
+		notes = append(notes, "traffic sent directly to pod IPs bypasses the waypoint; --for all includes it, but "+
+			"restarts the pods")
 		return steps, notes, nil
 	}
 	labelled, more, err := f.labelPods(pods, o.Waypoint)
-	return append(steps, labelled...), append(append(notes, more...), "the pods are replaced: their labels come from their templates"), err
+	return append(steps, labelled...), append(append(notes, more...), "the pods will restart because the label is "+
+		"added to their pod templates"), err
 }
 
 // send sends a share of the connections of Services, one after the other, and then waits for istiod.
@@ -137,7 +141,7 @@ func (f *Found) send(services []*object, to place, percent int) (steps []Step, e
 // servicesOf are the Services that lead to pods of an account.
 func (f *Found) servicesOf(account string) (services []*object, notes []string, err error) {
 	if !slices.Contains(f.accounts(), account) {
-		return nil, nil, fmt.Errorf("no pod of namespace %s runs as service account %s; there are %s", f.name(), account, strings.Join(f.accounts(), ", "))
+		return nil, nil, fmt.Errorf("no pod in namespace %s uses service account %s; service accounts in use: %s", f.name(), account, strings.Join(f.accounts(), ", "))
 	}
 	for i := range f.Services {
 		s := &f.Services[i]
@@ -158,7 +162,8 @@ func (f *Found) servicesOf(account string) (services []*object, notes []string, 
 		}
 		services = append(services, s)
 		if len(others) > 0 {
-			notes = append(notes, fmt.Sprintf("Service %s also leads to pods that run as %s: what it sends them goes through the waypoint, too", s.Metadata.Name, strings.Join(others, ", ")))
+			notes = append(notes, fmt.Sprintf("Service %s also selects pods of service account %s; its traffic to "+
+				"those pods will use the waypoint too", s.Metadata.Name, strings.Join(others, ", ")))
 		}
 	}
 	return services, notes, nil
@@ -218,7 +223,8 @@ func Canary(f *Found, o Options) (steps []Step, notes []string, err error) {
 	case err != nil:
 		return nil, nil, err
 	case o.Percent > 0 && f.gateway(o.Waypoint) == nil:
-		return nil, nil, fmt.Errorf("there is no waypoint %s in namespace %s; waypoint apply makes it%s", o.Waypoint, f.name(), others(f.waypoints()))
+		return nil, nil, fmt.Errorf("waypoint %s not found in namespace %s (create it with \"waypoint apply\")%s",
+			o.Waypoint, f.name(), others(f.waypoints()))
 	}
 	if o.Percent > 0 {
 		var more []string
@@ -235,5 +241,5 @@ func others(names []string) string {
 	if len(names) == 0 {
 		return ""
 	}
-	return "; there are " + strings.Join(names, ", ")
+	return "; existing waypoints: " + strings.Join(names, ", ")
 }

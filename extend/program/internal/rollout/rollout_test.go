@@ -239,10 +239,11 @@ until kubectl get service cart -n shop -o 'jsonpath={.status.conditions[?(@.type
 until kubectl get service all -n shop -o 'jsonpath={.status.conditions[?(@.type=="istio.io/WaypointBound")].message}.' | grep -qF 'attached to waypoint shop/cart-waypoint.'; do sleep 1; done`; strings.Join(got, "\n") != want {
 		t.Errorf("got\n%s", strings.Join(got, "\n"))
 	}
-	if !strings.Contains(steps[0].Stdin, "sidecar.istio.io/proxyImage: registry.example/waypoint:1") || !strings.Contains(notes[0], "also leads to pods that run as web") {
+	if !strings.Contains(steps[0].Stdin, "sidecar.istio.io/proxyImage: registry.example/waypoint:1") || !strings.Contains(notes[0], "also selects pods of service "+
+		"account web") {
 		t.Errorf("%s\n%q", steps[0].Stdin, notes)
 	}
-	if _, _, err := Apply(shop(t, ""), Options{Account: "card", For: "service"}); err == nil || !strings.Contains(err.Error(), "there are cart, web") {
+	if _, _, err := Apply(shop(t, ""), Options{Account: "card", For: "service"}); err == nil || !strings.Contains(err.Error(), "in use: cart, web") {
 		t.Error(err)
 	}
 }
@@ -303,8 +304,8 @@ func TestOwners(t *testing.T) {
 		"apps/v1 ReplicaSet ref": "patch deployment d ",
 		"batch/v1 Job j":         `patch cronjob night -n '' --type merge -p '{"spec":{"jobTemplate":{"spec":{"template":{"metadata":{`,
 		"apps/v1 StatefulSet p":  `{"spec":{"podMetadata":{"labels"`,
-		"apps/v1 StatefulSet db": "the pods of Database db get their labels from it",
-		"v1 Node n1":             "made by a file of its node",
+		"apps/v1 StatefulSet db": "cannot find the pod template of Database db",
+		"v1 Node n1":             "is a static pod",
 	} {
 		o := strings.Fields(owner)
 		f := found(t, `{"kind":"Pod","metadata":{"name":"x",`+owned(o[0], o[1], o[2])+`},"spec":{"serviceAccountName":"cart"}}`)

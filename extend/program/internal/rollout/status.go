@@ -30,9 +30,9 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 	here := place{namespace, waypoint}
 	image := g.Metadata.Annotations[proxyImage]
 	if image == "" {
-		image = "Istio's own, which is Envoy"
+		image = "Istio's default (Envoy)"
 	}
-	facts := []Fact{{true, "image: " + image}, about(&g, "Programmed", "istiod has made it")}
+	facts := []Fact{{true, "image: " + image}, about(&g, "Programmed", "the Gateway is programmed by istiod")}
 	ready := 0
 	for i := range found.Pods {
 		p := &found.Pods[i]
@@ -40,7 +40,7 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 			ready++
 		}
 	}
-	facts = append(facts, Fact{ready > 0, fmt.Sprintf("pods that are ready: %d", ready)})
+	facts = append(facts, Fact{ready > 0, fmt.Sprintf("ready pods: %d", ready)})
 
 	var names []string
 	for i := range found.Services {
@@ -48,9 +48,10 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 		canary, _ := led(s, useCanary, canaryNamespace)
 		switch here {
 		case found.waypointOf(s):
-			facts = append(facts, about(s, "istio.io/WaypointBound", "Service "+s.Metadata.Name+" goes through it"))
+			facts = append(facts, about(s, "istio.io/WaypointBound", "Service "+s.Metadata.Name+" uses the waypoint"))
 		case canary:
-			fact := about(s, "istio.io/WaypointBound", fmt.Sprintf("Service %s sends it %s %% of its connections", s.Metadata.Name, s.Metadata.Annotations[canaryWeight]))
+			fact := about(s, "istio.io/WaypointBound", fmt.Sprintf("Service %s sends %s%% of its connections to the "+
+				"waypoint", s.Metadata.Name, s.Metadata.Annotations[canaryWeight]))
 			if c := s.condition("istio.io/WaypointBound"); c != nil && strings.Contains(c.Message, canaryRefused) {
 				fact.Good, fact.Text = false, fact.Text+": no, "+c.Message
 			}
@@ -61,7 +62,7 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 		names = append(names, s.Metadata.Name)
 	}
 	if len(names) == 0 {
-		facts = append(facts, Fact{false, "no Service of the namespace goes through it: none has the label " + useWaypoint + "=" + waypoint})
+		facts = append(facts, Fact{false, "no Service in the namespace uses the waypoint: none has the label " + useWaypoint + "=" + waypoint})
 	}
 	if ready > 0 {
 		facts = append(facts, requests(ctx, k, namespace, waypoint))
@@ -73,11 +74,11 @@ func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) 
 func about(o *object, kind, text string) Fact {
 	if c := o.condition(kind); c != nil {
 		if c.Status != "True" {
-			text += fmt.Sprintf(": no, %s: %s", c.Reason, c.Message)
+			text += fmt.Sprintf(": no (%s: %s)", c.Reason, c.Message)
 		}
 		return Fact{c.Status == "True", text}
 	}
-	return Fact{false, text + ": istiod has not said so"}
+	return Fact{false, text + ": not confirmed by istiod"}
 }
 
 var requestsTotal = regexp.MustCompile(`(?m)^istio_requests_total\{.*\} (\S+)$`)
@@ -86,7 +87,7 @@ var requestsTotal = regexp.MustCompile(`(?m)^istio_requests_total\{.*\} (\S+)$`)
 func requests(ctx context.Context, k kubectl.Command, namespace, waypoint string) Fact {
 	b, err := k.Run(ctx, "", "exec", "-n", namespace, "deployment/"+waypoint, "--", "pilot-agent", "request", "GET", "stats/prometheus")
 	if err != nil {
-		return Fact{false, "its metrics cannot be read: " + err.Error()}
+		return Fact{false, "cannot read the waypoint's metrics: " + err.Error()}
 	}
 	n := 0.0
 	for _, m := range requestsTotal.FindAllStringSubmatch(string(b), -1) {
@@ -94,7 +95,7 @@ func requests(ctx context.Context, k kubectl.Command, namespace, waypoint string
 			n += v
 		}
 	}
-	return Fact{n > 0, fmt.Sprintf("requests seen by one of its pods: %.0f", n)}
+	return Fact{n > 0, fmt.Sprintf("requests handled by one waypoint pod: %.0f", n)}
 }
 
 // inForce are the policies and extensions that name the waypoint or a Service behind it.
@@ -106,9 +107,9 @@ func (f *Found) inForce(waypoint string, services []string) []Fact {
 			switch {
 			case target != "gateway "+waypoint && (r.Kind != "Service" || !slices.Contains(services, r.Name)):
 			case p.Kind == "AuthorizationPolicy": // the only kind about which istiod says whether it holds
-				facts = append(facts, about(&p, "WaypointAccepted", "policy "+p.Metadata.Name+" holds for "+target))
+				facts = append(facts, about(&p, "WaypointAccepted", "policy "+p.Metadata.Name+" applies to "+target))
 			default:
-				facts = append(facts, Fact{true, p.Kind + " " + p.Metadata.Name + " names " + target})
+				facts = append(facts, Fact{true, p.Kind + " " + p.Metadata.Name + " targets " + target})
 			}
 		}
 	}

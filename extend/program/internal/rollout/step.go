@@ -82,7 +82,7 @@ func (s *Step) await(ctx context.Context, k kubectl.Command) error {
 		b, err := k.Run(ctx, "", s.Args...)
 		switch {
 		case ctx.Err() != nil:
-			return fmt.Errorf("after %v, istiod has not followed: %s says %q", patience, k.Line(s.Args...), last)
+			return fmt.Errorf("timed out after %v waiting for istiod to apply the change: %s returned %q", patience, k.Line(s.Args...), last)
 		case err != nil:
 			return err
 		}

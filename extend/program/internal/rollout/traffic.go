@@ -11,7 +11,8 @@ func (f *Found) traffic(s *object, to place, percent int) (steps, after []Step, 
 	own, named := led(s, useWaypoint, useNamespace)
 	canary, shared := led(s, useCanary, canaryNamespace)
 	if shared && canary != to && percent > 0 {
-		return nil, nil, fmt.Errorf("%s sends a share of its connections to %s already: end that first, with waypoint canary 0%% --name %s", show(s), canary, canary.name)
+		return nil, nil, fmt.Errorf("%s already sends canary traffic to %s: stop that first with \"waypoint canary "+
+			"0%% --name %s\"", show(s), canary, canary.name)
 	}
 	labels := fields{}
 	if shared && canary == to {
@@ -27,7 +28,7 @@ func (f *Found) traffic(s *object, to place, percent int) (steps, after []Step, 
 			steps = append(steps, annotate(s, fields{before: s.Metadata.Labels[useWaypoint]}))
 		}
 	case percent > 0 && rest == (place{}):
-		return nil, nil, fmt.Errorf("%s has no waypoint that the rest could go through: send all of it, or none", show(s))
+		return nil, nil, fmt.Errorf("%s has no current waypoint to handle the remaining traffic: use 0%% or 100%%", show(s))
 	case percent > 0:
 		steps = append(steps, annotate(s, fields{canaryWeight: strconv.Itoa(percent)})) // before the label, so that there is no moment with another share
 		labels[useCanary] = to.name

@@ -31,7 +31,7 @@ func Connect(ctx context.Context, raw net.Conn, client tls.Certificate, roots *x
 
 func verify(s *tls.ConnectionState, roots *x509.CertPool, identity string) error {
 	if len(s.PeerCertificates) == 0 {
-		return errors.New("the waypoint shows no certificate")
+		return errors.New("the waypoint presented no certificate")
 	}
 	leaf, between := s.PeerCertificates[0], x509.NewCertPool()
 	for _, c := range s.PeerCertificates[1:] {
@@ -46,5 +46,5 @@ func verify(s *tls.ConnectionState, roots *x509.CertPool, identity string) error
 			return nil
 		}
 	}
-	return fmt.Errorf("the waypoint is %v and not %s", leaf.URIs, identity)
+	return fmt.Errorf("the waypoint's identity is %v, expected %s", leaf.URIs, identity)
 }

@@ -100,7 +100,7 @@ func (c *CA) Authenticate(ctx context.Context) (string, error) {
 			return id, nil
 		}
 	}
-	return "", status.Error(codes.Unauthenticated, "the call carries no token of the demo")
+	return "", status.Error(codes.Unauthenticated, "the request has no valid demo token")
 }
 
 // CreateCertificate signs the key of a request. As with istiod, the identity is that of the token, whatever the request says.

@@ -1,4 +1,4 @@
-# Istio's helloworld in two versions, reached through a waypoint. `waypoint demo -f dir` takes a directory of your own.
+# Two versions of Istio's helloworld behind a waypoint. To load your own manifests, run `waypoint demo -f DIR`.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -23,7 +23,7 @@ spec:
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: curl # who calls when nobody says otherwise; header x-demo-as picks another
+  name: curl # The default client. The x-demo-as header selects another one.
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -43,7 +43,7 @@ spec:
   - name: http
     port: 5000
 ---
-# One service for each version, for routes to lead to.
+# One Service per version, for use as route backends.
 apiVersion: v1
 kind: Service
 metadata:

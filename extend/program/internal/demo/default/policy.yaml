@@ -1,4 +1,4 @@
-# Everybody may read; nobody may do anything else.
+# Allow GET from any client and deny all other requests.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:

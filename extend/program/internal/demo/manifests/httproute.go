@@ -152,10 +152,12 @@ func (r *reader) httpRoute(d *document) error {
 	out := &Route{Namespace: d.Metadata.Namespace, Name: d.Metadata.Name, doc: d}
 	for i, p := range spec.ParentRefs {
 		if p.Kind == nil || *p.Kind != "Service" || p.Group == nil || *p.Group != "" && *p.Group != "core" {
-			return d.errorf("spec.parentRefs[%d]: the routes of a waypoint have Services as parents: group \"\" and kind Service", i)
+			return d.errorf("spec.parentRefs[%d]: the parent of a waypoint route must be a Service (group \"\" and "+
+				"kind Service)", i)
 		}
 		if p.Namespace != "" && p.Namespace != out.Namespace {
-			return d.errorf("spec.parentRefs[%d].namespace: a route for a Service of another namespace is not supported", i)
+			return d.errorf("spec.parentRefs[%d].namespace: the demo does not support routes for a Service in "+
+				"another namespace", i)
 		}
 		out.Parents = append(out.Parents, Parent{out.Namespace, p.Name, p.Port})
 	}
@@ -191,9 +193,10 @@ func (in *routeRule) compile(namespace string) (Rule, error) {
 	for i, b := range in.BackendRefs {
 		switch {
 		case b.Group != "" && b.Group != "core" || b.Kind != "" && b.Kind != "Service":
-			return out, fmt.Errorf("backendRefs[%d].kind: %s is not supported; Service is", i, b.Kind)
+			return out, fmt.Errorf("backendRefs[%d].kind: %s is not supported; use Service", i, b.Kind)
 		case b.Namespace != "" && b.Namespace != namespace:
-			return out, fmt.Errorf("backendRefs[%d].namespace: another namespace needs a ReferenceGrant, which is not supported", i)
+			return out, fmt.Errorf("backendRefs[%d].namespace: a backend in another namespace requires a "+
+				"ReferenceGrant, which the demo does not support", i)
 		case b.Port == 0:
 			return out, fmt.Errorf("backendRefs[%d].port: missing", i)
 		}
@@ -218,17 +221,17 @@ func (m *Match) check() error {
 	if p := m.Path; p != nil {
 		p.Type = cmp.Or(p.Type, "PathPrefix")
 		if !slices.Contains([]string{"Exact", "PathPrefix", "RegularExpression"}, p.Type) {
-			return fmt.Errorf("path.type: unknown %q", p.Type)
+			return fmt.Errorf("path.type: unknown type %q", p.Type)
 		}
 		if p.Value = cmp.Or(p.Value, "/"); p.Type != "RegularExpression" && !strings.HasPrefix(p.Value, "/") {
-			return fmt.Errorf("path.value: %q does not begin with /", p.Value)
+			return fmt.Errorf("path.value: %q must start with /", p.Value)
 		}
 	}
 	for what, list := range map[string][]ValueMatch{"headers": m.Headers, "queryParams": m.Query} {
 		for i := range list {
 			v := &list[i]
 			if v.Type = cmp.Or(v.Type, "Exact"); v.Type != "Exact" && v.Type != "RegularExpression" || v.Name == "" {
-				return fmt.Errorf("%s[%d]: want a name, and type Exact or RegularExpression", what, i)
+				return fmt.Errorf("%s[%d]: name is required, and type must be Exact or RegularExpression", what, i)
 			}
 		}
 	}
@@ -243,7 +246,7 @@ func (f *Filter) check() error {
 	}
 	for name, has := range set {
 		if has != (name == f.Type) {
-			return fmt.Errorf("type: %s, which wants the field of that name and no other", f.Type)
+			return fmt.Errorf("type: %s requires the field of the same name and no other filter field", f.Type)
 		}
 	}
 	path := func() *PathModifier {
@@ -256,10 +259,10 @@ func (f *Filter) check() error {
 		return nil
 	}()
 	if path != nil && path.Type != "ReplaceFullPath" && path.Type != "ReplacePrefixMatch" {
-		return fmt.Errorf("path.type: unknown %q", path.Type)
+		return fmt.Errorf("path.type: unknown type %q", path.Type)
 	}
 	if r := f.Redirect; r != nil && !slices.Contains([]int{0, 301, 302, 303, 307, 308}, r.StatusCode) {
-		return fmt.Errorf("requestRedirect.statusCode: %d is not supported; 301, 302, 303, 307 and 308 are", r.StatusCode)
+		return fmt.Errorf("requestRedirect.statusCode: %d is not supported; use 301, 302, 303, 307 or 308", r.StatusCode)
 	}
 	return nil
 }
@@ -269,7 +272,7 @@ func (r *reader) checkRoute(route *Route) error {
 	for i, p := range route.Parents {
 		s := r.mesh.Service(p.Namespace, p.Name)
 		if s == nil {
-			return route.doc.errorf("spec.parentRefs[%d]: there is no Service %s/%s that uses the waypoint", i, p.Namespace, p.Name)
+			return route.doc.errorf("spec.parentRefs[%d]: Service %s/%s does not exist or does not use the waypoint", i, p.Namespace, p.Name)
 		}
 		if p.Port != 0 && s.Port(p.Port) == nil {
 			return route.doc.errorf("spec.parentRefs[%d].port: Service %s has no port %d", i, p.Name, p.Port)
@@ -279,7 +282,8 @@ func (r *reader) checkRoute(route *Route) error {
 		for j, b := range rule.Backends {
 			for _, s := range r.mesh.Direct {
 				if s.Namespace == b.Namespace && s.Name == b.Name {
-					return route.doc.errorf("spec.rules[%d].backendRefs[%d]: Service %s does not use the waypoint, which is not supported for backends; label it %s: %s",
+					return route.doc.errorf("spec.rules[%d].backendRefs[%d]: the demo requires backend Service %s to "+
+						"use the waypoint; label it with %s: %s",
 						i, j, b.Name, useWaypoint, r.mesh.Waypoint.Name)
 				}
 			}

@@ -62,14 +62,9 @@ func ReadPath(root string) ([]File, error) {
 		return err
 	})
 	if err == nil && len(out) == 0 {
-		err = fmt.Errorf("%s: no manifests there (*.yaml, *.yml, *.json)", root)
+		err = fmt.Errorf("%s: no manifests found (*.yaml, *.yml, *.json)", root)
 	}
 	return out, err
-}
-
-// Top are the files that are in no subfolder.
-func Top(files []File) []File {
-	return slices.DeleteFunc(slices.Clone(files), func(f File) bool { return filepath.Base(f.Name) != f.Name })
 }
 
 // IsManifest tells by its name whether a file is one.
@@ -162,7 +157,7 @@ func (r *reader) document(file *File, n int, text []byte) error {
 			}
 			return errors.Join(errs...)
 		case kind.Kind != "" && kind.APIVersion != "" && !concerned(kind.Kind, kind.APIVersion):
-			r.mesh.LeftOut = append(r.mesh.LeftOut, fmt.Sprintf("%s %s: it has nothing to do with what a waypoint does", kind.Kind, kind.Metadata.Name))
+			r.mesh.LeftOut = append(r.mesh.LeftOut, fmt.Sprintf("%s %s: ignored because it does not affect the waypoint", kind.Kind, kind.Metadata.Name))
 			return nil
 		}
 	}
@@ -179,7 +174,7 @@ func (r *reader) document(file *File, n int, text []byte) error {
 	key := strings.TrimPrefix(d.Metadata.Namespace+"/"+d.Metadata.Name, "/")
 	d.at += fmt.Sprintf(" (%s %s)", d.Kind, key)
 	if other, ok := r.seen[d.Kind+" "+key]; ok {
-		return d.errorf("defined twice; first in %s", other)
+		return d.errorf("duplicate definition; the first is in %s", other)
 	}
 	r.seen[d.Kind+" "+key] = d.at
 	return r.object(d)
@@ -231,8 +226,9 @@ func (r *reader) object(d *document) error {
 	case "AuthorizationPolicy.security.istio.io", "RequestAuthentication.security.istio.io":
 		return nil // readPolicies
 	}
-	return d.errorf("kind %s of apiVersion %s is not supported by the demo; supported are Namespace, ServiceAccount, Service, Pod, Deployment, StatefulSet, DaemonSet, "+
-		"Gateway, HTTPRoute, VirtualService, DestinationRule, AuthorizationPolicy, RequestAuthentication and WasmPlugin", d.Kind, d.APIVersion)
+	return d.errorf("kind %s of apiVersion %s is not supported by the demo; supported kinds are Namespace, "+
+		"ServiceAccount, Service, Pod, Deployment, StatefulSet, DaemonSet, Gateway, HTTPRoute, VirtualService, "+
+		"DestinationRule, AuthorizationPolicy, RequestAuthentication and WasmPlugin", d.Kind, d.APIVersion)
 }
 
 // finish puts the parts together that refer to each other.
@@ -266,7 +262,7 @@ func (r *reader) finish() []error {
 // gateway checks that there is one waypoint.
 func (r *reader) gateway() error {
 	if len(r.gateways) == 0 {
-		return errors.New("no Gateway with gatewayClassName istio-waypoint: the demo needs one waypoint")
+		return errors.New("the demo requires a Gateway with gatewayClassName istio-waypoint")
 	}
 	for i, d := range r.gateways {
 		var s gatewaySpec
@@ -274,16 +270,17 @@ func (r *reader) gateway() error {
 			return err
 		}
 		if s.GatewayClassName != "istio-waypoint" {
-			return d.errorf("spec.gatewayClassName: %q; the demo runs a waypoint: istio-waypoint", s.GatewayClassName)
+			return d.errorf("spec.gatewayClassName: %q is not supported by the demo; use istio-waypoint", s.GatewayClassName)
 		}
 		if i > 0 {
-			return d.errorf("a second waypoint; the demo runs one, %s/%s", r.mesh.Waypoint.Namespace, r.mesh.Waypoint.Name)
+			return d.errorf("the demo supports only one waypoint, and %s/%s is already defined", r.mesh.Waypoint.Namespace, r.mesh.Waypoint.Name)
 		}
 		if l := s.Listeners; len(l) != 1 || l[0].Port != 15008 || l[0].Protocol != "HBONE" {
-			return d.errorf("spec.listeners: a waypoint has one listener, with port 15008 and protocol HBONE")
+			return d.errorf("spec.listeners: a waypoint must have exactly one listener, with port 15008 and protocol " +
+				"HBONE")
 		}
 		if f := d.Metadata.Labels["istio.io/waypoint-for"]; f != "" && f != "service" {
-			return d.errorf("metadata.labels[istio.io/waypoint-for]: %q; the demo leads traffic of services only", f)
+			return d.errorf("metadata.labels[istio.io/waypoint-for]: %q is not supported by the demo; use service", f)
 		}
 		r.mesh.Waypoint = Waypoint{d.Metadata.Namespace, d.Metadata.Name}
 	}
@@ -307,8 +304,8 @@ func (r *reader) checkPolicies() []error {
 		}
 		for _, s := range rules.Skipped {
 			why := s.Why
-			if why == "targets other objects" {
-				why = "targets neither the waypoint nor a Service that uses it"
+			if why == "targets other resources" {
+				why = "does not target the waypoint or a Service that uses it"
 			}
 			errs = append(errs, fmt.Errorf("%s: %s", at, why))
 		}

@@ -166,7 +166,7 @@ func (m *Mesh) Backends(byName map[string]string) (map[netip.Addr]string, error)
 			}
 		}
 		if !found {
-			return nil, fmt.Errorf("backend %s: there is no such Service behind the waypoint", name)
+			return nil, fmt.Errorf("backend %s: no Service with this name uses the waypoint", name)
 		}
 	}
 	return out, nil

@@ -52,7 +52,7 @@ func Complete(own, defaults []File) (all []File, made []string) {
 			rest.Data = append(append(rest.Data, "\n---\n"...), text...)
 		}
 	}
-	return append(slices.Clone(own), rest, File{Name: "made up", Data: o.makeUp()}), o.made
+	return append(slices.Clone(own), rest, File{Name: "generated manifests", Data: o.makeUp()}), o.made
 }
 
 type overlay struct {

@@ -46,11 +46,11 @@ func (r *reader) plugin(d *document) error {
 	}
 	switch {
 	case !strings.Contains(s.URL, "://"):
-		return d.errorf("spec.url: %q has no scheme; it may be oci://, https://, http:// or file://", s.URL)
+		return d.errorf("spec.url: %q must start with oci://, https://, http:// or file://", s.URL)
 	case !slices.Contains([]string{"", "UNSPECIFIED_PHASE", "AUTHN", "AUTHZ", "STATS"}, s.Phase):
-		return d.errorf("spec.phase: %q is none", s.Phase)
+		return d.errorf("spec.phase: invalid value %q; must be AUTHN, AUTHZ or STATS", s.Phase)
 	case s.Type != "" && s.Type != "HTTP":
-		return d.errorf("spec.type: %q; filters in Go are for HTTP", s.Type)
+		return d.errorf("spec.type: %q is not supported by the demo; use HTTP", s.Type)
 	}
 	p := Plugin{Namespace: d.Metadata.Namespace, Name: d.Metadata.Name, URL: s.URL, Phase: s.Phase, Priority: s.Priority, Config: string(s.PluginConfig), FailOpen: s.FailStrategy == "FAIL_OPEN"}
 	for _, t := range s.TargetRefs {
@@ -59,7 +59,7 @@ func (r *reader) plugin(d *document) error {
 			p.Services = append(p.Services, t.Name)
 		case "Gateway":
 		default:
-			return d.errorf("spec.targetRefs: kind %q; the demo knows Service and Gateway", t.Kind)
+			return d.errorf("spec.targetRefs: kind %q is not supported by the demo; use Service or Gateway", t.Kind)
 		}
 	}
 	r.mesh.Plugins = append(r.mesh.Plugins, p)

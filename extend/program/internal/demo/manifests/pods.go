@@ -22,14 +22,14 @@ func (r *reader) deployment(d *document) error {
 		return err
 	}
 	if !selects(spec.Selector.MatchLabels, spec.Template.Metadata.Labels) {
-		return d.errorf("spec.selector.matchLabels: the pods of spec.template do not have these labels")
+		return d.errorf("spec.selector.matchLabels: does not match the labels in spec.template")
 	}
 	replicas := 1
 	if spec.Replicas != nil {
 		replicas = *spec.Replicas
 	}
 	if replicas < 0 || replicas > 100 {
-		return d.errorf("spec.replicas: %d; the demo runs 0 to 100", replicas)
+		return d.errorf("spec.replicas: invalid value %d; the demo supports 0 to 100", replicas)
 	}
 	for i := range replicas {
 		r.addPod(d, fmt.Sprintf("%s-%d", d.Metadata.Name, i), d.Metadata.Name, true, spec.Template.Metadata.Labels, &spec.Template.Spec)

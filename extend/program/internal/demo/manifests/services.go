@@ -30,10 +30,10 @@ func (r *reader) service(d *document) error {
 	}
 	switch {
 	case spec.Type == "ExternalName":
-		r.leaveOut(d, "it is a name for something outside of the mesh")
+		r.leaveOut(d, "ignored because an ExternalName Service points outside the mesh")
 		return nil
 	case spec.ClusterIP == "None":
-		r.leaveOut(d, "it is headless, and has no address for a waypoint to serve")
+		r.leaveOut(d, "ignored because a headless Service has no cluster IP for a waypoint to serve")
 		return nil
 	}
 	s := &Service{Namespace: d.Metadata.Namespace, Name: d.Metadata.Name, Selector: spec.Selector}
@@ -46,7 +46,7 @@ func (r *reader) service(d *document) error {
 	}
 	for i, p := range spec.Ports {
 		if p.Protocol != "" && p.Protocol != "TCP" {
-			r.leaveOut(d, fmt.Sprintf("port %d: %s goes around every waypoint", p.Port, p.Protocol))
+			r.leaveOut(d, fmt.Sprintf("port %d is ignored because %s traffic bypasses waypoints", p.Port, p.Protocol))
 			continue
 		}
 		if p.Port == 0 {
@@ -89,7 +89,7 @@ func protocolOf(p servicePort) (Protocol, error) {
 	case "https", "tls":
 		return TLS, nil
 	case "mongo", "redis", "mysql", "udp", "grpc-web":
-		return 0, fmt.Errorf("protocol %s is not supported; http, http2, grpc, https, tls and tcp are, and none", name)
+		return 0, fmt.Errorf("protocol %s is not supported; use http, http2, grpc, https, tls or tcp, or leave it unset", name)
 	}
 	if slices.Contains([]uint16{25, 53, 3306, 27017}, p.Port) {
 		return TCP, nil
@@ -105,7 +105,7 @@ func (r *reader) placeServices() error {
 	taken := map[netip.Addr]bool{}
 	for _, s := range r.services {
 		if s.VIP.IsValid() && taken[s.VIP] {
-			return s.doc.errorf("spec.clusterIP: %s is another service's", s.VIP)
+			return s.doc.errorf("spec.clusterIP: %s is already used by another Service", s.VIP)
 		}
 		taken[s.VIP] = true
 	}
@@ -128,11 +128,11 @@ func (r *reader) placeServices() error {
 		case waypoint == w.Name && cmp.Or(ns, s.Namespace) == w.Namespace:
 			r.mesh.Services = append(r.mesh.Services, s.Service)
 		default:
-			return s.doc.errorf("label %s: there is no waypoint %s/%s", useWaypoint, cmp.Or(ns, s.Namespace), waypoint)
+			return s.doc.errorf("label %s: waypoint %s/%s does not exist", useWaypoint, cmp.Or(ns, s.Namespace), waypoint)
 		}
 	}
 	if len(r.mesh.Services) == 0 {
-		return fmt.Errorf("no Service uses the waypoint: label one, or its Namespace, %s: %s", useWaypoint, r.mesh.Waypoint.Name)
+		return fmt.Errorf("no Service uses the waypoint; label a Service or its Namespace with %s: %s", useWaypoint, r.mesh.Waypoint.Name)
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ func checkFields(path string, tree any, t reflect.Type) error {
 			return nil
 		}
 		if t.Kind() != reflect.Struct {
-			return fmt.Errorf("%s: not an object here", path)
+			return fmt.Errorf("%s: must not be an object", path)
 		}
 		fields := map[string]reflect.Type{}
 		for i := range t.NumField() {
@@ -50,12 +50,12 @@ func checkFields(path string, tree any, t reflect.Type) error {
 			if !ok {
 				names := slices.Sorted(maps.Keys(fields))
 				if near := manifest.Nearest(key, names); near != "" {
-					return fmt.Errorf("%s: no such field; did you mean %s?", at, near)
+					return fmt.Errorf("%s: unknown field; did you mean %s?", at, near)
 				}
 				if len(names) > 12 { // nobody finds anything in a longer list
 					return fmt.Errorf("%s: not supported by the demo", at)
 				}
-				return fmt.Errorf("%s: not supported by the demo; it has %s", at, strings.Join(names, ", "))
+				return fmt.Errorf("%s: not supported by the demo; supported fields are %s", at, strings.Join(names, ", "))
 			}
 			if err := checkFields(at, v[key], ft); err != nil {
 				return err
@@ -63,7 +63,7 @@ func checkFields(path string, tree any, t reflect.Type) error {
 		}
 	case []any:
 		if t.Kind() != reflect.Slice {
-			return fmt.Errorf("%s: not a list here", path)
+			return fmt.Errorf("%s: must not be a list", path)
 		}
 		for i, e := range v {
 			if err := checkFields(fmt.Sprintf("%s[%d]", path, i), e, t.Elem()); err != nil {

@@ -34,7 +34,7 @@ func only(m proto.Message, path string, names ...string) error {
 				return true
 			}
 		}
-		err = fmt.Errorf("%s%s: the demo does not have it; a real istiod does", path, f.JSONName())
+		err = fmt.Errorf("%s%s is not supported by the demo; it requires a real istiod", path, f.JSONName())
 		return false
 	})
 	return err
@@ -50,7 +50,7 @@ func (r *reader) virtualService(d *document) error {
 	}
 	for i, g := range spec.GetGateways() {
 		if g != "mesh" {
-			return d.errorf("spec.gateways[%d]: %s is an ingress gateway, which the demo does not have", i, g)
+			return d.errorf("spec.gateways[%d]: %s refers to an ingress gateway, which the demo does not support", i, g)
 		}
 	}
 	out := &Route{Namespace: d.Metadata.Namespace, Name: d.Metadata.Name, Ordered: true, doc: d}
@@ -160,7 +160,7 @@ func httpMatch(in *networkingv1.HTTPMatchRequest) (Match, error) {
 	}
 	if m := in.GetMethod(); m != nil {
 		if m.GetExact() == "" {
-			return out, errors.New("method: the demo has exact methods alone")
+			return out, errors.New("method: the demo supports only exact matches")
 		}
 		out.Method = m.GetExact()
 	}

@@ -42,7 +42,7 @@ func (c *Client) Tunnel(ctx context.Context, from *manifests.Pod, waypoint netip
 	for try := 0; ; try++ {
 		conn, err := c.conn(ctx, k, identity)
 		if err != nil {
-			return nil, fmt.Errorf("connection to the waypoint: %w", err)
+			return nil, fmt.Errorf("cannot connect to the waypoint: %w", err)
 		}
 		stream, err := conn.Open()
 		if err != nil { // it ended, or has all the streams that it may have

@@ -115,7 +115,7 @@ func (d *Destination) start(p *manifests.Pod, backend string) (*running, error) 
 	r.stop = cancel
 	go func() {
 		if err := r.tunnel.Serve(ctx, l); err != nil && ctx.Err() == nil {
-			d.log.Error("destination node", "pod", p.Name, "error", err)
+			d.log.Error("destination node failed", "pod", p.Name, "error", err)
 		}
 	}()
 	d.network.Route(netip.AddrPortFrom(p.IP, hbonePort), l.Addr().String())

@@ -1,4 +1,4 @@
-# The demo's pods call from 10.244.0.0/16. Were the loopback address seen instead, this would refuse everybody.
+# The demo's pods have IPs in 10.244.0.0/16. If the waypoint saw the loopback address instead, this would deny every client.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
 metadata:
