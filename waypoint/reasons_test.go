@@ -120,7 +120,7 @@ func TestWhichPolicyAndWhy(t *testing.T) {
 
 	const why = `no ALLOW policy matched: closest rule is default/allow-get rules[0]: method is "POST", expected "GET"`
 	want := []string{
-		`default/allow-get 0 allowed: ALLOW policy default/allow-get rules[0] matches: method is "GET"`,
+		`default/allow-get 0 allowed: ALLOW policy default/allow-get rules[0] matched: method is "GET"`,
 		`none - denied: ` + why,
 	}
 	if got := linesOf(t, asked, 2); strings.Join(got, "\n") != strings.Join(want, "\n") {
