@@ -62,16 +62,16 @@ func (f *Failure) ofFilter() (reason, lookAt string) {
 	switch f.Cause {
 	case TokenRefused:
 		return "the request's JWT was rejected: " + f.said("it is not valid"),
-			fmt.Sprintf("Check that the client sends a valid, unexpired token, and the issuer, audiences and keys in %s.", authentication)
+			fmt.Sprintf("Check that the client sends a valid, unexpired token. Also check the issuer, audiences and keys in %s.", authentication)
 	case TokenKeysMissing:
 		return "the JWT cannot be verified because the issuer's keys are not available: " + f.said("no response"),
 			fmt.Sprintf("Check that the JWKS endpoint is running and reachable. It is the jwksUri in %s, or the issuer if jwksUri is not set.", authentication)
 	case AuthorizationService:
 		return "the external authorization check failed: " + f.said("no response"),
-			"Check that the authorization service is running, and the port and timeout of the CUSTOM policy's provider (extensionProviders in MeshConfig)."
+			"Check that the authorization service is running. Also check the port and timeout of the CUSTOM policy's provider (extensionProviders in MeshConfig)."
 	case AuthorizationLimit:
 		return fmt.Sprintf("the request body exceeds the %s bytes that can be sent to the authorization service", f.said("number of")),
-			"Send a smaller body, or raise maxRequestBytes or set allowPartialMessage in includeRequestBodyInCheck of the CUSTOM policy's provider (extensionProviders in MeshConfig)."
+			"Check includeRequestBodyInCheck of the CUSTOM policy's provider (extensionProviders in MeshConfig). Raise maxRequestBytes, or set allowPartialMessage to send only the start of the body."
 	case RateLimited:
 		return fmt.Sprintf("requests to %s exceed the rate limit", f.Service),
 			"Check the request rate of the client (source) and the EnvoyFilter that sets the limit."
@@ -149,7 +149,7 @@ func (f *Failure) ofService() (reason, lookAt string) {
 			"Find the component that sets drop_overload; istiod does not set it by default."
 	}
 	return fmt.Sprintf("the circuit breaker for %s reached %s%s", f.Service, f.or("its limit", f.Setting), f.atMost()),
-		fmt.Sprintf("Check the latency of the service, and %s in %s.", f.or("connectionPool", f.Setting), pool)
+		fmt.Sprintf("Check the latency of the service. Also check %s in %s.", f.or("connectionPool", f.Setting), pool)
 }
 
 func (f *Failure) ofConnection() (reason, lookAt string) {
@@ -180,7 +180,7 @@ func (f *Failure) ofConnection() (reason, lookAt string) {
 			fmt.Sprintf("Check the certificate, and tls.caCertificates in %s.", f.pool())
 	}
 	return fmt.Sprintf("the TLS handshake with %s failed: %s", endpoint, f.said("no details")),
-		fmt.Sprintf("Check that port %d serves TLS, and tls.mode and the client certificate in %s.", port, f.pool())
+		fmt.Sprintf("Check that port %d serves TLS. Also check tls.mode and the client certificate in %s.", port, f.pool())
 }
 
 func (f *Failure) ofAnswer() (reason, lookAt string) {
@@ -195,7 +195,7 @@ func (f *Failure) ofAnswer() (reason, lookAt string) {
 		default:
 			reason = fmt.Sprintf("%s did not respond", endpoint)
 		}
-		return reason + f.within() + f.setting(), fmt.Sprintf("Check %s for slow requests, and %s.", logs, f.timeout())
+		return reason + f.within() + f.setting(), fmt.Sprintf("Check %s for slow requests. Also check %s.", logs, f.timeout())
 	case IdleTimeout:
 		return fmt.Sprintf("neither the client nor %s sent any data%s%s", endpoint, f.within(), f.setting()),
 			fmt.Sprintf("Check %s, and %s.", logs, f.timeout())
@@ -211,7 +211,7 @@ func (f *Failure) ofAnswer() (reason, lookAt string) {
 			return fmt.Sprintf("the client disconnected after %s, while the waypoint was connecting to %s", after, endpoint), f.checkReachable()
 		}
 		return fmt.Sprintf("the client disconnected after %s, before %s responded", after, endpoint),
-			fmt.Sprintf("Check %s for slow requests, and the client's timeout.", logs)
+			fmt.Sprintf("Check %s for slow requests. Also check the client's timeout.", logs)
 	case WrongProtocol:
 		return f.wrongProtocol()
 	case EndpointReset:
@@ -227,7 +227,7 @@ func (f *Failure) ofAnswer() (reason, lookAt string) {
 		return fmt.Sprintf("%s closed the connection before its response was complete", endpoint), f.checkCrash()
 	case BadAnswer:
 		return fmt.Sprintf("invalid HTTP response from %s: %s", endpoint, f.said("no details")),
-			fmt.Sprintf("Check that the port serves HTTP, the port's name and appProtocol in %s, and %s.", f.Service.name(), logs)
+			fmt.Sprintf("Check that the port serves HTTP. Also check the port's name and appProtocol in %s, and %s.", f.Service.name(), logs)
 	}
 	return fmt.Sprintf("the application in %s responded with %s", endpoint, f.answer()), fmt.Sprintf("Check %s.", logs)
 }

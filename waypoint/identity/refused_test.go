@@ -179,7 +179,7 @@ func TestRefusedRequests(t *testing.T) {
 	good := CSRConfig{Address: "istiod:15012", TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint"}
 	for err, change := range map[string]func(*CSRConfig){
 		"":                                      func(*CSRConfig) {},
-		`CA_ADDR "istiod": want host:port`:      func(c *CSRConfig) { c.Address = "istiod" },
+		`CA_ADDR "istiod": must be host:port`:   func(c *CSRConfig) { c.Address = "istiod" },
 		`invalid TRUST_DOMAIN ""`:               func(c *CSRConfig) { c.TrustDomain = "" },
 		`invalid POD_NAMESPACE "a/b"`:           func(c *CSRConfig) { c.Namespace = "a/b" },
 		`invalid SERVICE_ACCOUNT "a\n"`:         func(c *CSRConfig) { c.ServiceAccount = "a\n" },

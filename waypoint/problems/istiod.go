@@ -24,7 +24,7 @@ func OfIstiod(client *xdsclient.Client, started time.Time, serving func() bool) 
 		}
 		return []Problem{{
 			Kind: Istiod, Reason: "istiod is unreachable, so changes to policies, routes and endpoints are not applied", Error: st.LastError, Serves: serves, Since: since, Due: since.Add(settling),
-			LookAt: "Check that istiod is running, that this pod can reach Service istiod on port 15012, and istiod's logs for errors about this pod.",
+			LookAt: "Check that istiod is running and that this pod can reach Service istiod on port 15012. Also check istiod's logs for errors about this pod.",
 		}}
 	}
 }
