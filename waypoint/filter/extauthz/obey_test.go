@@ -117,7 +117,7 @@ func TestRecordOfAQuestion(t *testing.T) {
 		marked = `,"filter_enabled_metadata":{"filter":"rbac","path":[{"key":"policy"}],"value":{"string_match":{"prefix":"istio-ext-authz"}}}`
 		no     = `{"status":{"code":7}}`
 		broken = `{"status":{"code":7},"error_response":{}}`
-		by     = "CUSTOM policy authz matched: "
+		by     = "CUSTOM policy authz matches: "
 	)
 	w := newWorld(t)
 	for _, c := range []struct {
@@ -131,7 +131,7 @@ func TestRecordOfAQuestion(t *testing.T) {
 		{``, broken, 0, "authz denied: " + by + "the authorization service failed: it returned an error response", ""},
 		{`,"failure_mode_allow":true`, broken, telemetry.WantReasons, "authz allowed: " + by + "the authorization service failed, and failure_mode_allow is set: it returned an error response", ""},
 		{marked, `{}`, 0, "shop/ask allowed: ", mark},
-		{marked, no, 0, "shop/ask denied: CUSTOM policy shop/ask rules[0] matched: denied by the authorization service with status 403", mark},
+		{marked, no, 0, "shop/ask denied: CUSTOM policy shop/ask rules[0] matches: denied by the authorization service with status 403", mark},
 		{marked + `,"shadow_mode":true`, no, 0, "", ""},
 	} {
 		w.says(c.answer)

@@ -88,7 +88,7 @@ func TestTimeoutOfAService(t *testing.T) {
 
 // What the denial of a connection says. A timeout of 0 is none.
 func TestWhyAConnectionIsDenied(t *testing.T) {
-	const by = "CUSTOM policy authz matched: "
+	const by = "CUSTOM policy authz matches: "
 	w := newWorld(t)
 	for _, c := range []struct {
 		cluster, timeout, answer string
