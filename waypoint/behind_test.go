@@ -118,8 +118,8 @@ func TestMistakesAreTold(t *testing.T) {
 	}
 }
 
-// A filter whose configuration comes by itself (ECDS) takes nothing down until that has come: the push waits for it, as in Envoy. When it does not come
-// the push goes on without, and the service refuses.
+// A chain keeps its previous version until its extension config (ECDS) arrives. If
+// that never happens, the chain fails closed.
 func TestPushWaitsForConfigurationOfFilters(t *testing.T) {
 	t.Parallel() // it waits
 	m := sampleMesh(t, withoutPolicy)
@@ -139,28 +139,23 @@ func TestPushWaitsForConfigurationOfFilters(t *testing.T) {
 	if s := get(); s != 200 {
 		t.Fatal(s)
 	}
-	before := m.server.Program().Version
-	m.editMain(discovered("comes"))
-	eventually(t, "the filter's configuration is asked for", func() error {
-		if s := get(); s != 200 {
-			t.Fatalf("%d before it has come", s)
-		}
-		if len(m.server.Report().Refusals) == 0 { // of the push that waits
+	m.push(t, func() { m.editMain(discovered("comes")) })
+	if s := get(); s != 200 || len(m.server.Report().Refusals) > 0 {
+		t.Fatalf("while the chain is warming: status %d, refusals %v", s, m.server.Report().Refusals)
+	}
+	warm := func() error {
+		if len(m.server.Program().Warming) > 0 {
 			return errNotYet
 		}
 		return nil
-	})
-	if m.server.Program().Version != before {
-		t.Error("the push did not wait")
 	}
 	m.ads.set("comes", &corev3.TypedExtensionConfig{Name: "comes", TypedConfig: httpFilter(t, "comes", &httprbacv3.RBAC{}).GetTypedConfig()})
-	m.nextProgram(t, before)
+	eventually(t, "the extension config", warm)
 	if s := get(); s != 200 {
 		t.Errorf("%d after it has come", s)
 	}
-	before = m.server.Program().Version
-	m.editMain(discovered("does not come"))
-	m.nextProgram(t, before)
+	m.push(t, func() { m.editMain(discovered("does not come")) })
+	eventually(t, "the timeout", warm)
 	if s := get(); s != 500 {
 		t.Errorf("%d without a filter that could deny", s)
 	}

@@ -65,6 +65,7 @@ type mesh struct {
 	extensions []extend.Extension // see Config.Extensions
 	baggage    string             // what pods answer a CONNECT with
 	life       program.ConnectionLife
+	drainTime  time.Duration // see Config.DrainTime
 	// beforeCertificate runs, beside the waypoint, before that gets its certificate; nil: it has one from the start.
 	beforeCertificate func()
 	stop              context.CancelFunc
@@ -112,7 +113,7 @@ func (m *mesh) start(drain waypoint.Drain) {
 			return l, err
 		},
 		Dialer: m,
-		Drain:  drain,
+		Drain:  drain, DrainTime: m.drainTime,
 		Logger: m.logger, LogReasons: m.reasons, QuietFailures: m.quiet, Life: m.life, Extensions: m.extensions,
 	})
 	must(m.t, err)
@@ -319,7 +320,7 @@ type ads struct {
 	changed chan struct{}                    // closed when res changed
 	acks    map[string]int
 	nacks   []string
-	silent  string // the assignment that nobody gets an answer about
+	silent  string // the name of a resource that is withheld from subscribers
 }
 
 func newADS(t *testing.T) *ads {
@@ -432,7 +433,7 @@ func (a *ads) remove(typeURL, name string) {
 	a.changed = make(chan struct{})
 }
 
-// silence keeps the endpoints of a cluster from those who ask for them from now on.
+// silence withholds the endpoints or the extension config with the given name.
 func (a *ads) silence(cluster string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -478,7 +479,7 @@ func (a *ads) DeltaAggregatedResources(stream discoveryv3.AggregatedDiscoverySer
 			}
 			resp := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: typ}
 			for name, r := range a.res[typ] {
-				if (w.wildcard || w.names[name]) && w.sent[name] != string(r.GetValue()) && (typ != xdsclient.TypeEndpoint || name != a.silent) {
+				if (w.wildcard || w.names[name]) && w.sent[name] != string(r.GetValue()) && (w.wildcard || name != a.silent) {
 					w.sent[name] = string(r.GetValue())
 					resp.Resources = append(resp.Resources, &discoveryv3.Resource{Name: name, Resource: r})
 				}

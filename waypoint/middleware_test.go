@@ -25,7 +25,9 @@ func (c counting) Write(p []byte) (int, error) {
 
 func (c counting) Unwrap() http.ResponseWriter { return c.ResponseWriter }
 
-// A middleware gets another configuration while requests are in it. Those that it would refuse now end, the others go on, and each call of it returns.
+// A middleware's configuration changes while requests are inside it. They
+// continue for the drain time, or are reset if a policy denies them. Every call of
+// the middleware returns.
 func TestMiddlewareMeetsAPush(t *testing.T) {
 	for _, wraps := range []bool{false, true} {
 		t.Run(fmt.Sprint("with a writer of its own: ", wraps), func(t *testing.T) {
@@ -61,7 +63,8 @@ func TestMiddlewareMeetsAPush(t *testing.T) {
 			}
 			refused, allowed := begin("/hello/refused"), begin("/hello/allowed")
 
-			m.push(t, func() { m.pushPlugin("oci://gowaypoint.invalid/gate", `{"Closed": "/hello/refused"}`) })
+			m.push(t, func() { m.pushPlugin("oci://gowaypoint.invalid/gate", `{"Closed": "/hello/allowed"}`) })
+			m.push(t, func() { m.editMain(denyRequests(t, "/hello/refused")) })
 			for i, o := range refused {
 				if _, err := o.read.Read(make([]byte, 1)); err == nil || err == io.EOF {
 					t.Errorf("request %d ends as if it were whole: %v", i, err)

@@ -18,7 +18,6 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/config/rbac/v3"
-	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
 	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	networkrbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
@@ -199,40 +198,6 @@ func TestOpenRequestsMeetANewPolicy(t *testing.T) {
 	}
 }
 
-// A request that still waits for its answer gets that of the new configuration.
-func TestWaitingRequestMeetsANewConfiguration(t *testing.T) {
-	for name, c := range map[string]struct {
-		edit   func(*listenerv3.Listener)
-		status int
-		body   string
-	}{
-		"a policy":        {denyRequests(t, "/hello/refused"), 403, "RBAC: access denied"},
-		"no chain for it": {withoutService(t), 503, "the configuration has changed"},
-		"no route for it": {editHTTP(func(h *hcmv3.HttpConnectionManager) { h.GetRouteConfig().VirtualHosts = nil }), 404, ""},
-		"an unknown filter": {editHTTP(func(h *hcmv3.HttpConnectionManager) {
-			h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "processor", &extprocv3.ExternalProcessor{})}, h.HttpFilters...)
-		}), 500, "the waypoint does not support the configuration for this request; see its log and /census"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			m := sampleMesh(t, withoutPolicy, withoutTimeouts)
-			arrived := make(chan bool)
-			m.hbonePod(podV1, httpApp(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-				arrived <- true
-				<-r.Context().Done()
-			})))
-			m.endpoints(httpCluster, podV1+":5000")
-			m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-			go func() {
-				<-arrived
-				m.editMain(c.edit)
-			}()
-			if status, body := do(t, m.client("sleep").http(httpVIP), "GET", "http://helloworld/hello/refused", ""); status != c.status || body != c.body {
-				t.Errorf("%d %q", status, body)
-			}
-		})
-	}
-}
-
 // Kept tunnels, silent ones too, are asked about before their next request: by the policy on the CONNECT, for connections to the HBONE port, and for
 // connections in front of HTTP.
 func TestKeptTunnelsMeetANewPolicy(t *testing.T) {
@@ -375,40 +340,4 @@ func TestSessionsLeaveNothing(t *testing.T) {
 	must(t, err)
 	client.conn.Close(nil)
 	eventually(t, "nothing is left", m.atRest)
-}
-
-// A new cluster whose endpoints do not come holds up a push for five seconds, and none after that. One that comes again is new: it is not served with the
-// endpoints that it had before.
-func TestClusterWithoutEndpointsHoldsUpOnePush(t *testing.T) {
-	t.Parallel()
-	m := sampleMesh(t, withoutPolicy)
-	m.hbonePod(podV1, httpApp(hello("v1")))
-	m.endpoints(httpCluster, podV1+":5000")
-	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	h := m.client("sleep").http(httpVIP)
-	status := func() int { s, _ := do(t, h, "GET", "http://helloworld/hello", ""); return s }
-	if s := status(); s != 200 {
-		t.Fatal(s)
-	}
-	m.ads.mu.Lock()
-	cluster := m.ads.res[xdsclient.TypeCluster][httpCluster]
-	m.ads.mu.Unlock()
-	m.push(t, func() { m.ads.remove(xdsclient.TypeCluster, httpCluster) })
-	m.ads.silence(httpCluster)
-	began := time.Now()
-	m.push(t, func() { m.ads.setRaw(httpCluster, cluster.GetTypeUrl(), cluster.GetValue()) })
-	if took := time.Since(began); took < 2*time.Second {
-		t.Errorf("the push was in force after %v", took)
-	}
-	if s := status(); s != 503 {
-		t.Errorf("%d with the endpoints of before", s)
-	}
-	began = time.Now()
-	m.push(t, func() { m.editMain(denyRequests(t, "/hello")) })
-	if took := time.Since(began); took > 3*time.Second {
-		t.Errorf("the next push was in force after %v", took)
-	}
-	if s := status(); s != 403 {
-		t.Error(s)
-	}
 }

@@ -1,7 +1,9 @@
 package waypoint_test
 
 import (
+	"slices"
 	"strings"
+	"time"
 
 	mutationrulesv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/mutation_rules/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -11,12 +13,15 @@ import (
 	grpcstatsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_stats/v3"
 	mutationv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/header_mutation/v3"
 	httprbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
+	wasmhttpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/wasm/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	netrbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
+	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	xdstype "github.com/cncf/xds/go/udpa/type/v1"
 )
@@ -37,6 +42,27 @@ type part struct {
 	kind    partKind
 	http    func(*hcmv3.HttpConnectionManager)
 	network func() *listenerv3.Filter
+	effect  partEffect
+}
+
+// partEffect says how adding a part affects in-flight requests.
+type partEffect uint8
+
+const (
+	otherEffect partEffect = iota
+	guards                 // a filter that could reject requests; callCounts counts its calls
+	rewrites               // a filter that changes request headers
+	routesOnly             // an unsupported route, which fails closed only for its own requests
+)
+
+// withEffect returns the names of the parts that have one of the effects.
+func (s setup) withEffect(effects ...partEffect) (names []string) {
+	for _, p := range s {
+		if slices.Contains(effects, p.effect) {
+			names = append(names, p.name)
+		}
+	}
+	return names
 }
 
 // setup is the configuration of a service: parts in the order in which they were put in.
@@ -71,60 +97,63 @@ func (s setup) has(kind partKind) bool {
 
 var parts = []part{
 	{"DENY /a", supported, filterPart(denies(&rbacv3.Permission{Rule: &rbacv3.Permission_UrlPath{UrlPath: &matcherv3.PathMatcher{
-		Rule: &matcherv3.PathMatcher_Path{Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: "/a"}}}}}})), nil},
-	{"DENY POST", supported, filterPart(denies(headerIs(":method", "POST"))), nil},
-	{"DENY who=one", supported, filterPart(denies(headerIs("x-who", "one"))), nil},
-	{"DENY who=two", supported, filterPart(denies(headerIs("x-who", "two"))), nil},
-	{"who=one", supported, filterPart(writes("one")), nil},
-	{"who=two", supported, filterPart(writes("two")), nil},
-	{"merge slashes", supported, func(h *hcmv3.HttpConnectionManager) { h.MergeSlashes = !h.MergeSlashes }, nil},
-	{"403 for /b", supported, routePart("/b", answersWith(403)), nil},
-	{"redirect of /a", supported, routePart("/a", &routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{HostRedirect: "other"}}}), nil},
-	{"403 for all", supported, routePart("/", answersWith(403)), nil},
-	{"DENY of all connections", supported, nil, networkPart(&netrbacv3.RBAC{StatPrefix: "x", Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: anybody()}})},
+		Rule: &matcherv3.PathMatcher_Path{Path: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: "/a"}}}}}})), nil, otherEffect},
+	{"DENY POST", supported, filterPart(denies(headerIs(":method", "POST"))), nil, otherEffect},
+	{"DENY who=one", supported, filterPart(denies(headerIs("x-who", "one"))), nil, otherEffect},
+	{"DENY who=two", supported, filterPart(denies(headerIs("x-who", "two"))), nil, otherEffect},
+	{"who=one", supported, filterPart(writes("one")), nil, rewrites},
+	{"who=two", supported, filterPart(writes("two")), nil, rewrites},
+	{"ext_authz", supported, filterPart(extAuthz()), nil, guards},
+	{"first counter", supported, filterPart(counter("first counter")), nil, guards},
+	{"second counter", supported, filterPart(counter("second counter")), nil, guards},
+	{"merge slashes", supported, func(h *hcmv3.HttpConnectionManager) { h.MergeSlashes = !h.MergeSlashes }, nil, otherEffect},
+	{"403 for /b", supported, routePart("/b", answersWith(403)), nil, otherEffect},
+	{"redirect of /a", supported, routePart("/a", &routev3.Route{Action: &routev3.Route_Redirect{Redirect: &routev3.RedirectAction{HostRedirect: "other"}}}), nil, otherEffect},
+	{"403 for all", supported, routePart("/", answersWith(403)), nil, otherEffect},
+	{"DENY of all connections", supported, nil, networkPart(&netrbacv3.RBAC{StatPrefix: "x", Rules: &rbacv3.RBAC{Action: rbacv3.RBAC_DENY, Policies: anybody()}}), otherEffect},
 
-	{"a transcoder", unsupported, filterPart(unknown("envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder")), nil},
-	{"an external processor", unsupported, filterPart(unknown("envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor")), nil},
-	{"an unknown filter", unsupported, filterPart(unknown("example.com.Filter")), nil},
-	{"OAuth", unsupported, filterPart(unknown("envoy.extensions.filters.http.oauth2.v3.OAuth2")), nil},
-	{"an unknown network filter", unsupported, nil, networkPart(unknown("example.com.NetworkFilter"))},
+	{"a transcoder", unsupported, filterPart(unknown("envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder")), nil, otherEffect},
+	{"an external processor", unsupported, filterPart(unknown("envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor")), nil, otherEffect},
+	{"an unknown filter", unsupported, filterPart(unknown("example.com.Filter")), nil, otherEffect},
+	{"OAuth", unsupported, filterPart(unknown("envoy.extensions.filters.http.oauth2.v3.OAuth2")), nil, otherEffect},
+	{"an unknown network filter", unsupported, nil, networkPart(unknown("example.com.NetworkFilter")), otherEffect},
 	{"another authority", unsupported, func(h *hcmv3.HttpConnectionManager) {
 		h.PathNormalizationOptions = &hcmv3.HttpConnectionManager_PathNormalizationOptions{}
-	}, nil},
-	{"an unknown action for /odd", unsupported, routePart("/odd", &routev3.Route{Action: &routev3.Route_NonForwardingAction{NonForwardingAction: &routev3.NonForwardingAction{}}}), nil},
+	}, nil, otherEffect},
+	{"an unknown action for /odd", unsupported, routePart("/odd", &routev3.Route{Action: &routev3.Route_NonForwardingAction{NonForwardingAction: &routev3.NonForwardingAction{}}}), nil, routesOnly},
 	{"a subset for /b", unsupported, func(h *hcmv3.HttpConnectionManager) {
 		r := proto.CloneOf(routes(h)[len(routes(h))-1])
 		if r.GetRoute() != nil {
 			r.Match, r.GetRoute().MetadataMatch = prefix("/b"), &corev3.Metadata{}
 			addRoute(h, r)
 		}
-	}, nil},
+	}, nil, routesOnly},
 
-	{"gRPC statistics", harmless, filterPart(&grpcstatsv3.FilterConfig{}), nil},
-	{"peer metadata", harmless, filterPart(unknown("io.istio.http.peer_metadata.Config")), nil},
-	{"via", harmless, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil},
-	{"delayed close", harmless, func(h *hcmv3.HttpConnectionManager) { h.DelayedCloseTimeout = durationpb.New(0) }, nil},
-	{"metadata exchange", harmless, nil, networkPart(unknown("envoy.tcp.metadataexchange.config.MetadataExchange"))},
+	{"gRPC statistics", harmless, filterPart(&grpcstatsv3.FilterConfig{}), nil, otherEffect},
+	{"peer metadata", harmless, filterPart(unknown("io.istio.http.peer_metadata.Config")), nil, otherEffect},
+	{"via", harmless, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil, otherEffect},
+	{"delayed close", harmless, func(h *hcmv3.HttpConnectionManager) { h.DelayedCloseTimeout = durationpb.New(0) }, nil, otherEffect},
+	{"metadata exchange", harmless, nil, networkPart(unknown("envoy.tcp.metadataexchange.config.MetadataExchange")), otherEffect},
 
 	{"a route by a regular expression that is none", mistake, func(h *hcmv3.HttpConnectionManager) {
 		addRoute(h, &routev3.Route{Name: "mistake", Match: noRegex, Action: &routev3.Route_Route{Route: &routev3.RouteAction{
 			ClusterSpecifier: &routev3.RouteAction_Cluster{Cluster: httpCluster}}}})
-	}, nil},
+	}, nil, otherEffect},
 	{"such an expression in the first route", mistake, func(h *hcmv3.HttpConnectionManager) {
 		r := proto.CloneOf(routes(h)[0])
 		r.Match = noRegex
 		routes(h)[0] = r
-	}, nil},
+	}, nil, otherEffect},
 }
 
 // ofConnect are parts of the port that all come in at.
 var ofConnect = []part{
 	{"DENY of tunnels to 10.97.0.1…", supported, filterPart(denies(headerMatches(":authority", &matcherv3.StringMatcher{
-		MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "10.97.0.1"}}))), nil},
+		MatchPattern: &matcherv3.StringMatcher_Prefix{Prefix: "10.97.0.1"}}))), nil, otherEffect},
 	{"DENY of tunnels to port 9000", supported, filterPart(denies(headerMatches(":authority", &matcherv3.StringMatcher{
-		MatchPattern: &matcherv3.StringMatcher_Suffix{Suffix: ":9000"}}))), nil},
-	{"via", harmless, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil},
-	{"an unknown filter", unsupported, filterPart(unknown("example.com.Filter")), nil},
+		MatchPattern: &matcherv3.StringMatcher_Suffix{Suffix: ":9000"}}))), nil, otherEffect},
+	{"via", harmless, func(h *hcmv3.HttpConnectionManager) { h.Via = "new" }, nil, otherEffect},
+	{"an unknown filter", unsupported, filterPart(unknown("example.com.Filter")), nil, otherEffect},
 }
 
 var noRegex = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: "/(("}}}
@@ -206,4 +235,22 @@ func writes(who string) proto.Message {
 	return &mutationv3.HeaderMutation{Mutations: &mutationv3.Mutations{RequestMutations: []*mutationrulesv3.HeaderMutation{{
 		Action: &mutationrulesv3.HeaderMutation_Append{Append: &corev3.HeaderValueOption{
 			Header: &corev3.HeaderValue{Key: "x-who", Value: who}, AppendAction: corev3.HeaderValueOption_OVERWRITE_IF_EXISTS_OR_ADD}}}}}}
+}
+
+// counter is a Go filter that counts its calls under the given name.
+func counter(name string) proto.Message {
+	return &wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{
+		Name: "count", Configuration: packed(wrapperspb.String(`{"Part": "` + name + `"}`)),
+		Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{Code: &corev3.AsyncDataSource{
+			Specifier: &corev3.AsyncDataSource_Remote{Remote: &corev3.RemoteDataSource{Sha256: "nil", HttpUri: &corev3.HttpUri{
+				Uri: "oci://gowaypoint.invalid/count", Timeout: durationpb.New(time.Minute),
+				HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "_"},
+			}}},
+		}}},
+	}}
+}
+
+// perFilter returns the typed_per_filter_config for one filter.
+func perFilter(name string, config proto.Message) map[string]*anypb.Any {
+	return map[string]*anypb.Any{name: packed(config)}
 }

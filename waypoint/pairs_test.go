@@ -39,6 +39,11 @@ const (
 //
 // A route that no Envoy would take is compared with a fresh waypoint that does not have it: the service gives the same, or refuses with 500.
 //
+// TCP sessions, WebSockets, streams and POST requests are in flight during each
+// push. Each filter must see them once, and they must continue or be reset as
+// [pairs.fateOf] says. Odd seeds have a very short drain time. Even seeds have one
+// that never ends, so nothing that both configurations allow may fail.
+//
 // GOWAYPOINT_PAIRS=10000 is the long run, and GOWAYPOINT_PAIRS_FROM=1000 takes other seeds than those from 0 on. A seed that failed is run alone by its
 // name: -run TestPairsOfConfigurations/seed=7.
 func TestPairsOfConfigurations(t *testing.T) {
@@ -49,12 +54,16 @@ func TestPairsOfConfigurations(t *testing.T) {
 	total := map[string]int{}
 	for seed := from; seed < from+max(1, n/(pairPushes*pairServices)); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			x := &pairs{t: t, r: rand.New(rand.NewPCG(uint64(seed), 24)), total: total}
+			x := &pairs{t: t, r: rand.New(rand.NewPCG(uint64(seed), 24)), total: total, drains: seed%2 == 1}
 			x.run()
 		})
 	}
 	t.Log("pairs and answers:", total)
-	for _, kind := range []string{"served", "refused", "harmless", "mistake", "TCP ends", "TCP goes on", "WebSocket to / ends", "WebSocket to / goes on", "stream to / ends", "stream to / goes on"} {
+	kinds := []string{"served", "refused", "harmless", "mistake"}
+	for kind := range sessions {
+		kinds = append(kinds, kind+" "+string(continues), kind+" "+string(isReset))
+	}
+	for _, kind := range kinds {
 		if total[kind] == 0 && total["pairs"] >= 200 { // else one seed is run alone
 			t.Errorf("no pair was of the kind %q", kind)
 		}
@@ -67,6 +76,8 @@ type pairs struct {
 	r        *rand.Rand
 	total    map[string]int
 	services []*pairService
+	drains   bool // whether the drain time is short
+	calls    *callCounts
 	// connect is the configuration of the CONNECTs that all come with, connected the one before.
 	connect, connected setup
 }
@@ -81,6 +92,9 @@ type pairService struct {
 
 func (x *pairs) run() {
 	m := x.mesh()
+	if m.drainTime = time.Hour; x.drains {
+		m.drainTime = time.Nanosecond
+	}
 	for range pairServices {
 		x.services = append(x.services, &pairService{setup: x.random()})
 	}
@@ -94,8 +108,8 @@ func (x *pairs) run() {
 		s.http = map[string]*http.Client{"HTTP/1.1": h1.http(pairVIP(i) + ":5000"), "HTTP/2": h2.http2(pairVIP(i) + ":5000")}
 		s.answers = s.ask(x.t)
 		s.sessions = map[string]*session{}
-		for kind, open := range sessions {
-			s.sessions[kind] = open(long[kind], i)
+		for kind := range sessions {
+			s.open(kind, long[kind], i)
 		}
 	}
 	for push := range pairPushes {
@@ -107,6 +121,7 @@ func (x *pairs) run() {
 			x.connect = x.connects()
 		}
 		x.push(m, false)
+		m.server.Recheck()
 		x.t.Run(fmt.Sprint("push=", push), func(t *testing.T) { x.compare(t, long) })
 		if x.t.Failed() {
 			return
@@ -139,25 +154,7 @@ func (x *pairs) compare(t *testing.T, long map[string]*client) {
 		x.total["mistake"] += map[bool]int{true: 1}[mistake]
 		x.total["harmless"] += map[bool]int{true: 1}[same]
 
-		for kind, open := range sessions {
-			there := open(c, i)
-			allowed := there != nil
-			there.end()
-			if s.sessions[kind] != nil {
-				x.total[kind+map[bool]string{true: " goes on", false: " ends"}[allowed]]++
-			}
-			refuses := mistake && !same && kind != "TCP" // or may do so
-			if err := s.sessions[kind].meets(allowed); err != nil && !refuses {
-				t.Errorf("service %d, open %s: %v\nbefore %v\nnow    %v\nCONNECT %v", i, kind, err, s.before, s.setup, x.connect)
-			}
-			if s.sessions[kind] == nil || !allowed || refuses {
-				s.sessions[kind].end()
-				s.sessions[kind] = open(long[kind], i)
-			}
-			if opened := s.sessions[kind] != nil; opened != allowed && (!refuses || !allowed) {
-				t.Errorf("service %d, new %s: %v, and from a fresh waypoint %v\nnow %v", i, kind, opened, allowed, s.setup)
-			}
-		}
+		x.checkSessions(t, i, c, long)
 	}
 }
 
@@ -225,6 +222,7 @@ func (m *mesh) listener(name string) *listenerv3.Listener {
 func (x *pairs) mesh() *mesh {
 	m := sampleMesh(x.t)
 	m.logger, m.quiet = slog.New(slog.DiscardHandler), true
+	x.calls = m.countCalls()
 	m.hbonePod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.Header.Get("Upgrade") != "":
@@ -235,6 +233,9 @@ func (x *pairs) mesh() *mesh {
 			_, _ = io.WriteString(c, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n") // the client sees what fails
 			_, _ = io.Copy(c, rw)
 			_ = c.Close()
+		case r.Header.Get("X-Await") != "":
+			body, _ := io.ReadAll(r.Body)
+			_, _ = w.Write(body)
 		case r.Header.Get("X-Echo") != "":
 			out := http.NewResponseController(w)
 			_ = out.EnableFullDuplex() // HTTP/2 has it anyway

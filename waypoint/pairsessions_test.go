@@ -3,6 +3,7 @@ package waypoint_test
 import (
 	"bufio"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -10,80 +11,115 @@ import (
 	"time"
 )
 
-// session is something that stays open, and echoes lines.
+// A session is a TCP session or an in-flight request that echoes lines.
 type session struct {
 	w     io.Writer
 	r     *bufio.Reader
 	close func()
+
+	id         string // the X-Id header; empty for TCP
+	awaiting   bool   // the response headers have not arrived yet
+	admittedBy setup
 }
 
-// sessions open one to a service, by kind. They return nil if it is refused.
-var sessions = map[string]func(c *client, service int) *session{
-	"TCP": func(c *client, service int) *session {
+// An admission is a waypoint's reaction to a new session.
+type admission string
+
+const (
+	admitted admission = "admitted"
+	denied   admission = "denied"   // by RBAC, or reset without a response
+	rejected admission = "rejected" // with a response from a route or a filter
+)
+
+const awaitingResponse = "POST awaiting its response"
+
+// sessions holds the functions that open each kind of session to a Service. The
+// session is nil unless it is admitted.
+var sessions = map[string]func(c *client, service int) (*session, admission){
+	"TCP": func(c *client, service int) (*session, admission) {
 		conn, err := c.tunnel(pairVIP(service) + ":9000")
 		if err != nil {
-			return nil
+			return nil, denied
 		}
-		return (&session{conn, bufio.NewReader(conn), func() { _ = conn.Close() }}).checked()
+		return (&session{w: conn, r: bufio.NewReader(conn), close: func() { _ = conn.Close() }}).checked()
 	},
-	"WebSocket to /":  func(c *client, service int) *session { return openWebSocket(c, service, "/") },
-	"WebSocket to /a": func(c *client, service int) *session { return openWebSocket(c, service, "/a") },
-	"stream to /":     func(c *client, service int) *session { return openStream(c, service, "/") },
-	"stream to /odd":  func(c *client, service int) *session { return openStream(c, service, "/odd") },
+	"WebSocket to /":  openHTTP1("GET /", webSocketHeaders, http.StatusSwitchingProtocols),
+	"WebSocket to /a": openHTTP1("GET /a", webSocketHeaders, http.StatusSwitchingProtocols),
+	// The upstream's "100 Continue" shows that it has the request.
+	awaitingResponse: openHTTP1("POST /b/x", "X-Await: yes\r\nExpect: 100-continue\r\nContent-Length: 5\r\n", http.StatusContinue),
+	"stream to /":    openStream("/"),
+	"stream to /odd": openStream("/odd"),
 }
 
-func openWebSocket(c *client, service int, path string) *session {
-	conn, err := c.tunnel(pairVIP(service) + ":5000")
-	if err != nil {
-		return nil
+const webSocketHeaders = "Connection: Upgrade\r\nUpgrade: websocket\r\n"
+
+func openHTTP1(request, headers string, want int) func(*client, int) (*session, admission) {
+	return func(c *client, service int) (*session, admission) {
+		conn, err := c.tunnel(pairVIP(service) + ":5000")
+		if err != nil {
+			return nil, denied
+		}
+		s := &session{w: conn, r: bufio.NewReader(conn), close: func() { _ = conn.Close() }, id: rand.Text()}
+		_, _ = fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: service\r\nX-Id: %s\r\n%s\r\n", request, s.id, headers)
+		resp, err := http.ReadResponse(s.r, nil)
+		if err != nil {
+			return s.end(), denied
+		}
+		defer func() { _ = resp.Body.Close() }()
+		if resp.StatusCode != want {
+			defer s.end()
+			return nil, admissionOf(resp)
+		}
+		if s.awaiting = want == http.StatusContinue; s.awaiting {
+			return s, admitted
+		}
+		return s.checked()
 	}
-	s := &session{conn, bufio.NewReader(conn), func() { _ = conn.Close() }}
-	_, err = io.WriteString(conn, "GET "+path+" HTTP/1.1\r\nHost: service\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
-	if err != nil {
-		return s.end()
-	}
-	resp, err := http.ReadResponse(s.r, nil)
-	if err != nil {
-		return s.end()
-	}
-	_ = resp.Body.Close() // a 101 has none, and another answer ends here
-	if resp.StatusCode != http.StatusSwitchingProtocols {
-		return s.end()
-	}
-	return s.checked()
 }
 
-// openStream begins a request that goes on over HTTP/2, as gRPC has it.
-func openStream(c *client, service int, path string) *session {
-	body, w := io.Pipe()
-	ctx, cancel := context.WithCancel(context.Background())
-	req, err := http.NewRequestWithContext(ctx, http.MethodPut, "http://service:5000"+path, body)
-	must(c.m.t, err)
-	req.Header.Set("X-Echo", "yes")
-	h := c.http2(pairVIP(service) + ":5000")
-	h.Timeout = 0
-	resp, err := h.Do(req) //nolint:bodyclose // the end of the session closes it
-	if err != nil {
-		cancel()
-		h.CloseIdleConnections()
-		return nil
+// openStream opens a bidirectional HTTP/2 stream, as a gRPC client does.
+func openStream(path string) func(*client, int) (*session, admission) {
+	return func(c *client, service int) (*session, admission) {
+		body, w := io.Pipe()
+		ctx, cancel := context.WithCancel(context.Background())
+		req, err := http.NewRequestWithContext(ctx, http.MethodPut, "http://service:5000"+path, body)
+		must(c.m.t, err)
+		req.Header = http.Header{"X-Echo": {"yes"}, "X-Id": {rand.Text()}}
+		h := c.http2(pairVIP(service) + ":5000")
+		h.Timeout = 0
+		resp, err := h.Do(req) //nolint:bodyclose // Ending the session closes it.
+		if err != nil {
+			cancel()
+			h.CloseIdleConnections()
+			return nil, denied
+		}
+		s := &session{w: w, r: bufio.NewReader(resp.Body), id: req.Header.Get("X-Id")}
+		s.close = func() { cancel(); _ = resp.Body.Close(); h.CloseIdleConnections() }
+		if resp.StatusCode != http.StatusOK {
+			defer s.end()
+			return nil, admissionOf(resp)
+		}
+		return s.checked()
 	}
-	s := &session{w, bufio.NewReader(resp.Body), func() { cancel(); _ = resp.Body.Close(); h.CloseIdleConnections() }}
-	if resp.StatusCode != http.StatusOK {
-		return s.end()
-	}
-	return s.checked()
 }
 
-// checked returns the session if it works.
-func (s *session) checked() *session {
+// admissionOf classifies a response that did not come from the upstream.
+func admissionOf(resp *http.Response) admission {
+	if body, _ := io.ReadAll(resp.Body); string(body) == "RBAC: access denied" {
+		return denied
+	}
+	return rejected
+}
+
+// checked returns s if it works.
+func (s *session) checked() (*session, admission) {
 	if s.echo() != nil {
-		return s.end()
+		return s.end(), denied
 	}
-	return s
+	return s, admitted
 }
 
-// end closes what is left of a session. It returns nil.
+// end closes s, which may be nil. It always returns nil.
 func (s *session) end() *session {
 	if s != nil {
 		s.close()
@@ -91,29 +127,38 @@ func (s *session) end() *session {
 	return nil
 }
 
+// echo sends a line and reads it back. It completes a request that is awaiting
+// its response.
 func (s *session) echo() error {
-	defer time.AfterFunc(10*time.Second, s.close).Stop() // then it shows in what follows
+	defer time.AfterFunc(10*time.Second, s.close).Stop()
 	if _, err := io.WriteString(s.w, "ping\n"); err != nil {
 		return err
 	}
-	line, err := s.r.ReadString('\n')
+	r := s.r
+	if s.awaiting {
+		resp, err := http.ReadResponse(s.r, nil)
+		if err != nil {
+			return err
+		}
+		defer func() { _ = resp.Body.Close() }()
+		r = bufio.NewReader(resp.Body)
+	}
+	line, err := r.ReadString('\n')
 	if err == nil && line != "ping\n" {
-		err = fmt.Errorf("%q came back", line)
+		err = fmt.Errorf("got %q back", line)
 	}
 	return err
 }
 
-// meets says whether a session that was there before a push goes on if it may, and ends if not.
-func (s *session) meets(allowed bool) error {
-	if s == nil {
-		return nil
-	}
-	if allowed {
-		return s.echo()
-	}
+// wantReset waits until the waypoint resets s without sending another byte.
+func (s *session) wantReset() error {
 	late := time.AfterFunc(10*time.Second, s.close)
-	if _, err := s.r.ReadByte(); err == nil || !late.Stop() {
-		return errors.New("it goes on, and a fresh waypoint refuses it")
+	_, err := s.r.ReadByte()
+	switch {
+	case !late.Stop():
+		return errors.New("it is still open")
+	case err == nil:
+		return errors.New("it received a different response")
 	}
 	return nil
 }

@@ -26,6 +26,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/extension"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
@@ -87,6 +88,9 @@ type world struct {
 
 // Now implements [exchange.Chains].
 func (w *world) Now() *program.Chain { return w.chain }
+
+// Current implements [exchange.Chains].
+func (w *world) Current() (*program.Chain, recheck.Result) { return w.chain, recheck.Result{} }
 
 // DialContext connects to the endpoint.
 func (w *world) DialContext(context.Context, string, string) (net.Conn, error) {

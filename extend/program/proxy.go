@@ -16,6 +16,7 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/KimMachineGun/automemlimit/memlimit"
 	"github.com/spf13/cobra"
@@ -105,8 +106,10 @@ func proxy(ctx context.Context, args []string, extensions []extend.Extension) er
 	server, err := waypoint.New(waypoint.Config{
 		Node: b.Node, XDS: xdsConfig(b), Identity: source, Secrets: store, Network: b.Node.GetMetadata().GetFields()["NETWORK"].GetStringValue(),
 		Registry: registry, LogReasons: b.LogReasons, QuietFailures: b.QuietFailures, Life: b.Life, MaxConnections: b.MaxConnections, Gateways: b.Gateways, Reach: reach(b),
-		Drain:  waypoint.Drain{Grace: b.Drain.Termination, ExitOnZero: b.Drain.ExitOnZero, Minimum: b.Drain.Minimum},
-		Logger: log, Files: files, Compression: brotli.Libraries(), Extensions: extensions, InsecureRegistries: b.InsecureRegistries,
+		// In the configuration, zero means "close immediately" instead of "default".
+		DrainTime: max(b.ProxyConfig.GetDrainDuration().AsDuration(), time.Nanosecond),
+		Drain:     waypoint.Drain{Grace: b.Drain.Termination, ExitOnZero: b.Drain.ExitOnZero, Minimum: b.Drain.Minimum},
+		Logger:    log, Files: files, Compression: brotli.Libraries(), Extensions: extensions, InsecureRegistries: b.InsecureRegistries,
 	})
 	if err != nil {
 		return err

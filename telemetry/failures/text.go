@@ -200,6 +200,10 @@ func (f *Failure) ofAnswer() (reason, lookAt string) {
 		return fmt.Sprintf("neither the client nor %s sent any data%s%s", endpoint, f.within(), f.setting()),
 			fmt.Sprintf("Check %s, and %s.", logs, f.timeout())
 	case DurationLimit:
+		if f.Setting == "drainDuration" {
+			return "the request or connection was closed because of a configuration change",
+				"Check recent changes to the Service's JWT rules, CUSTOM policies, scripts, plugins and TLS settings. Clients must reconnect after such a change."
+		}
 		return "the request or connection did not complete" + f.within() + f.setting(), fmt.Sprintf("Check %s.", f.timeout())
 	case NoAnswer:
 		after := round(f.After)

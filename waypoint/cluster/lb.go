@@ -41,9 +41,13 @@ var ErrNoHealthyHost = errors.New("no healthy upstream")
 // RING_HASH and MAGLEV look the request's hash up in a table of the hosts. With LB.LocalityWeighted a locality is drawn first, by
 // weight. By load reports, hosts take turns (turns.go). Hosts that outlier detection has ejected count as unhealthy, and new ones get less while slow start lasts.
 //
-// It may wait for a look-up of names. Errors are ErrNoHealthyHost and *NameError.
+// It may wait for a DNS lookup, or for the first endpoints of a new cluster. Errors are ErrNoHealthyHost and *NameError.
 func (c *Cluster) Pick(p *PickContext) (*Host, error) {
 	v := c.view.Load()
+	if v.warming != nil {
+		v.warming.wait()
+		v = c.view.Load()
+	}
 	if v.original != nil {
 		return c.pickOriginal(v, p)
 	}

@@ -19,6 +19,9 @@ import (
 
 // Options are what a Manager needs from the rest of the process.
 type Options struct {
+	// WarmTimeout is how long after an EDS cluster is added its requests wait for
+	// the first endpoints. If it is zero, they fail immediately.
+	WarmTimeout time.Duration
 	// ClientTLS makes the tls.Config for an upstream context and the names of one connection. It is asked once per connection;
 	// certificates and roots are those in force at that moment.
 	ClientTLS func(*program.ClientTLS, identity.ConnectionOptions) (*tls.Config, error)

@@ -3,6 +3,7 @@ package config
 import (
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/tracing"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -28,6 +29,9 @@ type Options struct {
 	// Secret says why a secret is not there, nil if it is. A cluster whose newest version needs one that is missing stays as it was. nil: all
 	// secrets are there.
 	Secret func(name string) error
+	// WarmChains makes a chain wait for resources that have not arrived yet. If it
+	// is false, such a chain fails closed immediately.
+	WarmChains bool
 	// Baggage is what the proxy says of itself to the endpoints' proxies, if it is asked to; see peermetadata.Baggage.
 	Baggage string
 }
@@ -54,6 +58,8 @@ type Compiler struct {
 	report, faults *Report
 	// touched are the clusters that the last Compile looked at.
 	touched []string
+	// nextWarmingDeadline is when the first warming chain times out, or zero.
+	nextWarmingDeadline time.Time
 
 	forgetful bool // for tests: nothing serves in the place of what is refused
 }
@@ -96,9 +102,10 @@ func (c *Compiler) CompileChanged(res Resources, changed Changes) *program.Progr
 	p := &program.Program{Version: c.program.Version + 1, Dispatches: map[string]*program.Dispatch{}}
 	p.Clusters = g.compileClusters(changed)
 	g.breakCircles(p)
+	c.nextWarmingDeadline = time.Time{}
 	for _, name := range slices.Sorted(maps.Keys(c.listeners)) {
 		ls := c.listeners[name]
-		p.Awaits = append(p.Awaits, ls.awaits...)
+		c.updateWarming(ls, p)
 		if ls.socket != nil {
 			p.Listeners = append(p.Listeners, ls.socket)
 		}

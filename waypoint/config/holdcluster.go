@@ -143,8 +143,11 @@ func (g *graph) secretsCame(b *clusterBase) bool {
 	return b.held != nil && len(b.held.waitsFor) > 0 && (b.held.over() || g.missing(b.held.waitsFor) == nil)
 }
 
-// Waits returns when the next cluster comes into force without its secrets, for the next compilation; zero: none does.
-func (c *Compiler) Waits() (next time.Time) {
+// Waits returns when the next wait of a cluster for its secrets, or of a warming
+// chain, times out. The caller must compile again at that time. It returns the
+// zero time if nothing is waiting.
+func (c *Compiler) Waits() time.Time {
+	next := c.nextWarmingDeadline
 	for name := range c.waiting {
 		if until := c.clusters[name].base.held.until; !until.IsZero() && (next.IsZero() || until.Before(next)) {
 			next = until

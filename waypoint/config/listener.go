@@ -33,8 +33,7 @@ type compiledListener struct {
 	template *path // without the cluster that it leads to
 	path     *path // with that cluster
 
-	served bool            // an earlier version did not refuse
-	awaits []program.Await // what its chains await
+	served bool // an earlier version did not refuse
 }
 
 // refused says why nobody is served by it, whatever its chains are, and wherever its path leads.
@@ -111,10 +110,10 @@ func (c *listenerCompiler) chains(fields []chainField) {
 		ch := last
 		if last == nil || !same(last.raw, raw) || last.of == c.out || !c.current(&last.inputs) { // of two that are equal, one is compiled anew
 			ch = c.chain(&fields[i])
-			if last != nil && (ch.name != "" || len(c.old.filterChains()) == 1) { // one without a name is known by being the only one
-				c.succeed(ch, last)
+			if ch.name == "" && len(c.old.filterChains()) != 1 { // An unnamed chain is recognized only if it is the only one.
+				last = nil
 			}
-			ch.faulty = ch.said("").faulty()
+			c.succeed(ch, last)
 		}
 		ch.raw = raw // the same bytes as before, if it was there: the old listener can go
 		c.add(ch)
@@ -134,16 +133,12 @@ func (c *listenerCompiler) defaultChain() {
 	if ch.raw, err = proto.Marshal(fc); err != nil {
 		ch.raw = nil // a version of it that cannot be honoured would miss them
 	}
-	if last := c.old.defaultChain(); last != nil {
-		c.succeed(ch, last)
-	}
-	ch.faulty = ch.said("").faulty()
+	c.succeed(ch, c.old.defaultChain())
 	c.add(ch)
 }
 
 func (c *listenerCompiler) add(ch *compiledChain) {
 	ch.of = c.out
-	c.out.awaits = append(c.out.awaits, ch.awaits...)
 	c.out.chains = append(c.out.chains, ch)
 	if ch.faulty {
 		c.out.faulty = append(c.out.faulty, ch)

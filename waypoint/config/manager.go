@@ -56,7 +56,7 @@ func (c *chainCompiler) manager(raw []byte) {
 		c.fail("not a valid %s: %w", typeManager, err)
 		return
 	}
-	c.named, c.off = m.named, m.off
+	c.named, c.off, c.entries = m.named, m.off, m.entries
 	c.routes(routes, &h)
 	c.extra = append(c.extra, routes)
 }

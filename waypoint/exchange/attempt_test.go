@@ -91,7 +91,7 @@ func TestHowAStreamWasCut(t *testing.T) {
 		{err: io.EOF, gone: true, passed: routeTimeout, want: routeTimeout},
 	} {
 		a := &attempt{}
-		if a.lease.Stream, a.lease.Fresh, a.passed = (again{version: message.HTTP2}), c.fresh, c.passed; c.gone {
+		if a.lease.Stream, a.lease.Fresh, a.passed = (idleStream{version: message.HTTP2}), c.fresh, c.passed; c.gone {
 			a.leave(&message.ResetError{})
 		}
 		if f := a.cut(c.err); f.ending != c.want || f.stale != c.stale {

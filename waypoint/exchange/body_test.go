@@ -13,7 +13,7 @@ import (
 
 // arrived is a client's stream of which all of the body has come.
 type arrived struct {
-	again
+	idleStream
 	body *strings.Reader
 }
 
@@ -22,7 +22,7 @@ func (s arrived) Buffered() (n int, complete bool) { return s.body.Len(), true }
 
 // noting is an endpoint's stream that notes the bytes of the body, and the other calls in brackets.
 type noting struct {
-	again
+	idleStream
 	strings.Builder
 	fails error // is what Write returns
 }

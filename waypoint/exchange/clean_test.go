@@ -27,7 +27,7 @@ func wantClean(t *testing.T, e *exchange) {
 				look(path+"."+v.Type().Field(i).Name, v.Field(i))
 			}
 		case v.Kind() == reflect.Slice && v.Len() == 0: // room for the next one
-		case (path == ".standing" || path == ".answer") && !v.IsNil():
+		case (path == ".recheckState" || path == ".answer") && !v.IsNil():
 			look(path, v.Elem())
 		case !v.IsZero():
 			t.Errorf("exchange%s is left of a request that is over", path)

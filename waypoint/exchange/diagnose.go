@@ -1,6 +1,7 @@
 package exchange
 
 import (
+	"cmp"
 	"net/http"
 	"net/netip"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
@@ -92,6 +94,8 @@ func (e *exchange) exceeded() (limit time.Duration, setting string) {
 		}
 	case upstreamDuration:
 		limit = e.cluster.Config().MaxStreamDuration
+	case withdrawn:
+		limit = cmp.Or(e.env.DrainTime, recheck.DefaultDrainTime)
 	case interrupted: // only the filter knows how long
 	case requestSlow:
 		limit = e.http.RequestTimeout

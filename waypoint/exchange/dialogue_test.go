@@ -27,6 +27,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/memory"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
 // TestDialogues plays testdata/dialogues/*.txt: what happens at which moment of a request, with client and endpoints in tunnels as in a mesh. A section begins
@@ -44,7 +45,7 @@ import (
 //	wait DURATION                           time passes
 //	push [FILTER, …]                        a new chain with these filters; "push nothing" takes it away
 //	push tls                                the endpoint is to be spoken to by TLS
-//	recheck                                 what is under way is asked about
+//	recheck                                 in-flight requests are rechecked
 //	drain                                   the proxy is about to end
 //	park                                    connections that wait give their goroutines back
 //
@@ -107,6 +108,8 @@ type dialogue struct {
 }
 
 func (d *dialogue) Now() *program.Chain { return d.inForce.Load() }
+
+func (d *dialogue) Current() (*program.Chain, recheck.Result) { return d.Now(), recheck.Result{} }
 
 var quiet = slog.New(slog.DiscardHandler)
 
@@ -347,12 +350,10 @@ func (d *dialogue) push(what string) {
 		d.pushClusters()
 	default:
 		next := *d.http
-		next.Filters = nil
+		next.Filters, next.Plan = nil, nil
 		for name := range strings.SplitSeq(what, ", ") {
-			if name == "same" {
-				next.Filters = append(next.Filters, d.http.Filters...)
-			} else if name != "" {
-				next.Filters = append(next.Filters, filterNamed(name))
+			if name != "" {
+				addFilter(&next, name)
 			}
 		}
 		d.inForce.Store(&program.Chain{Name: "new", HTTP: &next})
@@ -367,8 +368,8 @@ func (d *dialogue) recheck() {
 	if a == nil {
 		return
 	}
-	if r := d.env.Refuses(a, d.Now()); r != nil {
-		d.log.note(fmt.Sprint("the tunnel would get ", r.Status, " ", r.Details), false)
+	if r := a.Recheck(d.Now().HTTP); r.Action == recheck.Deny {
+		d.log.note("the tunnel is denied: "+r.Denial.Details, false)
 	}
 }
 

@@ -3,6 +3,7 @@ package exchange
 import (
 	"log/slog"
 	"sync/atomic"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
@@ -27,12 +28,15 @@ type Env struct {
 	// Gateways are the identities of those whose x-forwarded-for is believed; nil: everybody's.
 	Gateways program.Identities
 	// Enter makes the inside of a CONNECT that was routed to an internal listener, before the CONNECT is answered; nil: it would
-	// lead nowhere. The Inside keeps nothing of x; a is for [Env.Refuses].
+	// lead nowhere. The Inside keeps nothing of x; it may keep a.
 	Enter func(x *filter.Exchange, a *Admission, to *program.Dispatch) Inside
 	// Draining: answers to HTTP/1.1 requests say Connection: close, and an HTTP/2 connection gets GOAWAY with its next request.
 	Draining atomic.Bool
-	Logger   *slog.Logger
-	Stats    Stats
+	// DrainTime is how long a request may continue after a push has changed one of
+	// its guards. If it is zero, Istio's default of 45 seconds applies.
+	DrainTime time.Duration
+	Logger    *slog.Logger
+	Stats     Stats
 	// Budget bounds long heads and what filters make exchanges hold of bodies, together with what waits to be read; nil: nothing does.
 	Budget *h2.Budget
 	// Room tells whether there is memory for one more request; nil: there always is.

@@ -286,10 +286,9 @@ func (piped) Buffered() (int, bool)   { return 0, false }
 func (piped) Trailer() *header.Fields { return nil }
 func (p piped) Close()                { _ = p.PipeReader.Close() }
 
-// limiter is a rate limit that is used up. It counts requests, so it is not asked twice about one.
+// limiter is a rate limit whose quota is used up.
 type limiter struct{ named }
 
-func (limiter) OnceOnly() {}
 func (limiter) Request(x *filter.Exchange) filter.Action {
 	return x.Reply(filter.Reply{Status: http.StatusTooManyRequests, Details: "limited"})
 }

@@ -16,13 +16,12 @@ import (
 func TestMemoryForgetsItsRequest(t *testing.T) {
 	env := &Env{}
 	e := env.exchanges.get()
-	e.env, e.down, e.chain = env, again{}, &program.Chain{}
+	e.env, e.down, e.chain = env, idleStream{}, &program.Chain{}
 	e.x.Metadata.Set("envoy.filters.http.jwt_authn", "sub", structpb.NewStringValue("somebody"))
 	e.x.State.Set(filter.PeerPrincipalKey, "spiffe://somebody", filter.NotShared)
-	e.came.Fields.AppendID(header.Authorization, "Bearer somebody")
-	e.req.CopyFrom(&e.came)
-	e.resp.CopyFrom(&e.came)
-	e.judged.Store(e.chain)
+	e.req.Fields.AppendID(header.Authorization, "Bearer somebody")
+	e.resp.CopyFrom(&e.req)
+	e.checked = e.chain
 	e.release()
 	if v := e.x.Metadata.Get("envoy.filters.http.jwt_authn", "sub"); v != nil {
 		t.Errorf("the claims of the last request: %v", v)
@@ -30,10 +29,10 @@ func TestMemoryForgetsItsRequest(t *testing.T) {
 	if v, ok := e.x.State.Get(filter.PeerPrincipalKey); ok {
 		t.Errorf("the principal of the last request: %v", v)
 	}
-	if n := e.came.Fields.Len() + e.req.Fields.Len() + e.resp.Fields.Len(); n > 0 {
+	if n := e.req.Fields.Len() + e.resp.Fields.Len(); n > 0 {
 		t.Errorf("%d fields of the last request", n)
 	}
-	if e.judged.Load() != nil || e.chains != nil || e.x.Conn != nil {
+	if e.checked != nil || e.chains != nil || e.x.Conn != nil {
 		t.Error("the configuration or the connection of the last request")
 	}
 }

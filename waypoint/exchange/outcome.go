@@ -13,6 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
@@ -60,8 +61,8 @@ var (
 	// interrupted: a filter has ended the request.
 	interrupted = row(504, "UT", "filter_timeout", "upstream request timeout", failures.RouteTimeout, "a timeout set by an extension", timeout|ofStream, 0)
 
-	// withdrawn: the configuration has changed, and has nothing more for the request, or something against it. It has the answer of whoever says so.
-	withdrawn = row(503, "", "configuration_changed", "the configuration has changed", failures.NoService, "", 0, 0)
+	// withdrawn means that a push ended the request. See recheck.go.
+	withdrawn = row(503, "", "configuration_changed", "", failures.DurationLimit, recheck.DrainSetting, 0, 0)
 
 	// What happens to an attempt before the answer's head has come. The client gets this if there is no other attempt.
 	cannotConnect  = row(503, "UF", "{}", "remote connection failure", failures.EndpointUnreachable, "", ofEndpoint, anyReset|route.RetryConnectFailure|route.RetryResetBeforeRequest)
@@ -319,7 +320,8 @@ func (e *exchange) giveUp(f *failure) {
 	var r filter.Reply
 	switch {
 	case f.ending == withdrawn:
-		r = *e.whyWithdrawn()
+		e.withdraw()
+		return
 	case f.is(timeout):
 		r = e.tooLate(f.ending)
 	case f.details == "{}":
@@ -344,8 +346,7 @@ func (e *exchange) cutOff(err error) {
 	}
 	switch why := e.cut(err).ending; {
 	case why == withdrawn:
-		r := e.whyWithdrawn()
-		e.note(r.Flag, r.Details)
+		e.noteWithdrawn()
 	case !why.is(timeout) && why != given && e.answer.endedHere(err):
 		e.noteNotPassed(err)
 	default:

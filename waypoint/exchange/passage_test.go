@@ -101,7 +101,7 @@ func TestTakenBodyIsGivenUp(t *testing.T) {
 		"still coming": {want: 1}, "complete": {passage: passage{complete: true}}, "failed": {passage: passage{failed: io.ErrUnexpectedEOF}},
 	} {
 		told := 0
-		body := &taken{from: peer{again{}, func() { told++ }}, passage: c.passage}
+		body := &taken{from: peer{idleStream{}, func() { told++ }}, passage: c.passage}
 		body.Close()
 		if body.Close(); told != c.want {
 			t.Errorf("%s: the peer is told %d times", what, told)

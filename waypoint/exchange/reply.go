@@ -15,10 +15,6 @@ import (
 // grpc-message and no body, everybody else the status and a text/plain body. The answer runs through the response filters.
 // After the response's head has gone out it can only reset.
 func (e *exchange) reply(r filter.Reply) {
-	if e.asked != nil { // the request is under way elsewhere, and only asked about
-		*e.asked = r
-		return
-	}
 	e.noteReply(&r)
 	if e.headSent {
 		e.down.Reset(message.InternalError)

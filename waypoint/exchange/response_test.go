@@ -99,7 +99,7 @@ func TestTheLastByteHasItsOwnTime(t *testing.T) {
 
 // socketed is an answer of HTTP/1.1 on a socket: it may be asked for blocks and has none, and does not know how much has come.
 type socketed struct {
-	again
+	idleStream
 	left, reads int
 }
 

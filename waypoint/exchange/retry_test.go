@@ -251,7 +251,7 @@ func TestRequestThatCannotBeWritten(t *testing.T) {
 		{err: io.ErrClosedPipe, gone: true},
 	} {
 		a := &attempt{}
-		if a.lease.Stream, a.passed = (again{}), c.passed; c.gone {
+		if a.lease.Stream, a.passed = (idleStream{}), c.passed; c.gone {
 			a.gone.Store(&message.ResetError{})
 		}
 		got := ""

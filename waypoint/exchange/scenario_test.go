@@ -33,6 +33,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
@@ -140,7 +141,7 @@ func (w *world) configure(word, rest string) bool {
 	case "shows":
 		w.shows = strings.Fields(rest)
 	case "filter":
-		w.http.Filters = append(w.http.Filters, filterNamed(rest))
+		addFilter(w.http, rest)
 	default:
 		return false
 	}
@@ -215,6 +216,8 @@ func (w *world) begin(action, host string) {
 }
 
 func (w *world) Now() *program.Chain { return &w.chain }
+
+func (w *world) Current() (*program.Chain, recheck.Result) { return &w.chain, recheck.Result{} }
 
 func (w *world) Log(r *telemetry.Record) {
 	w.mu.Lock()

@@ -16,8 +16,6 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/h2"
-	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
@@ -169,35 +167,4 @@ func overHTTP2(t *testing.T, c net.Conn, method, authority, path string) (status
 		}
 	}
 	return status
-}
-
-// When a request is asked about again, filters hold memory for the question alone.
-func TestQuestionsHoldNothing(t *testing.T) {
-	w := newWorld(t)
-	w.begin(`"route":{"cluster":"c"}`, "")
-	held := int64(0)
-	env := &Env{Budget: h2.NewBudget(1 << 20)}
-	w.http.Filters = []program.Filter{program.NewFilter(filtersWith["holds"]("900")), program.NewFilter(does(func(x *filter.Exchange) filter.Action {
-		held = env.Budget.Held()
-		if body, all, err := x.ReadBody(10); len(body) > 0 || !all || err != nil {
-			t.Errorf("a body that is not there any more: %q %t %v", body, all, err)
-		}
-		if x.Request.Path == "/admin" {
-			return x.Reply(filter.Reply{Status: 403, Details: "by_policy"})
-		}
-		return filter.Continue
-	}))}
-	for path, refused := range map[string]bool{"/": false, "/admin": true} {
-		a := &Admission{Conn: &filter.Conn{}, head: message.Head{Method: "GET", Scheme: "http", Authority: "a", Path: path}}
-		r := env.Refuses(a, w.Now())
-		if (r != nil) != refused || r != nil && (r.Status != 403 || r.Details != "by_policy") {
-			t.Errorf("%s: %+v", path, r)
-		}
-		if held != 900 || env.Budget.Held() != 0 {
-			t.Errorf("%d bytes were held, and %d still are", held, env.Budget.Held())
-		}
-	}
-	if r := env.Refuses(&Admission{Conn: &filter.Conn{}}, nil); r == nil {
-		t.Error("there is no chain any more, and the request goes on")
-	}
 }

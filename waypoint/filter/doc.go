@@ -151,7 +151,7 @@ type Life interface {
 	// Interrupt ends what the request waits for, as a timeout does: the answer is 504, or is cut off if it has begun. Any goroutine may call it, until what
 	// OnEnd has named returns.
 	Interrupt()
-	// OnEnd names what is called when the request is over, or has only been asked about: a filter gives back there what it holds for the request.
+	// OnEnd names what is called when the request is over: a filter gives back there what it holds for the request.
 	OnEnd(f func())
 	// Trace makes a question that a filter asks a service a part of the request's trace, by headers of the question.
 	Trace(question *message.Head)

@@ -41,6 +41,11 @@ func (m *Metadata) Reset() {
 	m.values, m.structs = m.values[:0], nil
 }
 
+// CopyFrom replaces the contents of m with those of src. The values are shared.
+func (m *Metadata) CopyFrom(src *Metadata) {
+	m.values, m.structs = append(m.values[:0], src.values...), nil
+}
+
 // Set writes one value. It is not copied: it may be shared by many requests, and nobody may change it.
 func (m *Metadata) Set(namespace, key string, v *structpb.Value) {
 	m.structs = nil

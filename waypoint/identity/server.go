@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
@@ -50,7 +51,7 @@ func (s *Store) ServerTLS(ctx *tlsv3.DownstreamTlsContext) (*ServerContext, erro
 	c.config.GetCertificate = func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 		return c.certificate(hello.SupportsCertificate)
 	}
-	c.config.VerifyConnection = c.verify
+	c.config.VerifyConnection = func(cs tls.ConnectionState) error { return c.verify(cs, c.store.now()) }
 	return c, nil
 }
 
@@ -72,7 +73,35 @@ func (c *ServerContext) admit(hello *tls.ClientHelloInfo) error {
 	return nil
 }
 
-func (c *ServerContext) verify(cs tls.ConnectionState) error {
+// Settings identifies the TLS settings and the trust bundle of a ServerContext.
+// Equal values accept the same clients.
+type Settings struct {
+	context  *ServerContext
+	verifier *verifier
+}
+
+// Settings returns the settings that c currently verifies clients with.
+func (c *ServerContext) Settings() Settings {
+	v, _ := c.validation.load() // Without a trust bundle, it is nil.
+	return Settings{c, v}
+}
+
+// VerifyEstablished returns an error if c would reject the handshake that
+// produced cs. Certificates are checked as of the time of that handshake, because
+// a connection may outlive its certificate.
+func (c *ServerContext) VerifyEstablished(cs tls.ConnectionState, handshake time.Time) error {
+	switch {
+	case c.requireSNI && cs.ServerName == "":
+		return errors.New("the client sent no server name, but require_sni is set")
+	case cs.Version < c.config.MinVersion || cs.Version > c.config.MaxVersion:
+		return fmt.Errorf("%s is not allowed", tls.VersionName(cs.Version))
+	case cs.Version < tls.VersionTLS13 && c.config.CipherSuites != nil && !slices.Contains(c.config.CipherSuites, cs.CipherSuite):
+		return fmt.Errorf("cipher suite %s is not allowed", tls.CipherSuiteName(cs.CipherSuite))
+	}
+	return c.verify(cs, handshake)
+}
+
+func (c *ServerContext) verify(cs tls.ConnectionState, now time.Time) error {
 	if err := c.params.checkNegotiated(&cs); err != nil {
 		return err
 	}
@@ -87,7 +116,7 @@ func (c *ServerContext) verify(cs tls.ConnectionState) error {
 		return err
 	}
 	leaf := cs.PeerCertificates[0]
-	if err := v.check(cs.PeerCertificates, x509.ExtKeyUsageClientAuth, c.store.now(), nil, nil); err != nil {
+	if err := v.check(cs.PeerCertificates, x509.ExtKeyUsageClientAuth, now, nil, nil); err != nil {
 		return err
 	}
 	if uris := uriSANs(leaf); len(uris) != 1 || !strings.HasPrefix(uris[0], "spiffe://") {

@@ -9,6 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/localreply"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
@@ -25,8 +26,19 @@ type Program struct {
 	Dispatches map[string]*Dispatch
 	// Clusters are all clusters, those that have no endpoints yet included.
 	Clusters map[string]*Cluster
-	// Awaits names configuration that chains have from resources of their own (ECDS, RDS) and that has not come, and modules of plugins that are being fetched. These chains refuse.
-	Awaits []Await
+	// Warming holds the chains that wait for an extension config, a route
+	// configuration or a Wasm module. Each maps to its previous version, or to nil
+	// if it has no usable one. See [Program.Serving].
+	Warming map[*Chain]*Chain
+}
+
+// Serving returns the chain that serves the traffic of c: the previous version
+// while c is warming, and c itself otherwise. c may be nil.
+func (p *Program) Serving(c *Chain) *Chain {
+	if previous := p.Warming[c]; previous != nil {
+		return previous
+	}
+	return c
 }
 
 // Await is something that a chain needs, and that has not come.
@@ -79,6 +91,8 @@ type Chain struct {
 	Name string
 	// Network filters before the terminal one, in order.
 	Network []filter.Network
+	// NetworkPlan describes the network filters for a recheck after a push.
+	NetworkPlan *recheck.Plan
 	// ReadsServerName: one of them decides by the name in the client's TLS hello.
 	ReadsServerName bool
 	// One of HTTP and TCP is set, unless Refused is.
@@ -145,10 +159,13 @@ type HTTP struct {
 
 	// Filters in the order of the config, without the router.
 	Filters []Filter
-	Routes  *route.Config
-	Logs    []filter.AccessLog
-	Wanted  telemetry.Details // by the logs
-	Tracer  *tracing.Tracer   // nil: no tracing
+	// Plan describes the filters for a recheck after a push.
+	Plan *recheck.Plan
+
+	Routes *route.Config
+	Logs   []filter.AccessLog
+	Wanted telemetry.Details // by the logs
+	Tracer *tracing.Tracer   // nil: no tracing
 }
 
 // Filter is a filter with what else it does, nil where it does nothing: looked up once instead of for each request.
@@ -156,7 +173,9 @@ type Filter struct {
 	filter.HTTP
 	Responder filter.Responder
 	Finisher  filter.Finisher
-	Once      bool // see filter.OnceOnly
+	// Stage is true if the filter is a guard or transformer of [HTTP.Plan]. The
+	// request's attributes are saved after it has run.
+	Stage bool
 }
 
 // NewFilter looks at what a filter does.
@@ -164,7 +183,6 @@ func NewFilter(f filter.HTTP) Filter {
 	out := Filter{HTTP: f}
 	out.Responder, _ = f.(filter.Responder)
 	out.Finisher, _ = f.(filter.Finisher)
-	_, out.Once = f.(filter.OnceOnly)
 	return out
 }
 

@@ -4,15 +4,15 @@
 //	answer.go      tells istiod, and everybody else, what of it is not in force
 //	withdrawal.go  holds back a push that takes every listener or cluster away
 //
-// Make before break: a new Program waits until the clusters that are new in it have their endpoints (EDS), so that a route never
-// leads to a cluster that merely has not heard of its endpoints yet; and until its chains have the filters and routes that come by
-// themselves (ECDS, RDS), without which they would refuse.
+// Only the first Program waits until it is complete, because the pod is not ready
+// before then. Later Programs take effect immediately. A filter chain that waits
+// for a resource keeps its previous version (see package config), and a request
+// for a cluster that has no endpoints yet waits for them (see package cluster).
 //
 // It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package push
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"iter"
@@ -78,16 +78,6 @@ type Updater struct {
 	received atomic.Int64 // bytes since the last swap
 	bindErr  atomic.Pointer[error]
 }
-
-// warmTimeout is how long a Program waits for the endpoints of its new clusters once there is one in force. istiod pushes EDS
-// right after CDS, so a healthy one needs milliseconds; a policy change must not wait for a broken one for long. The first
-// Program waits for ever, like Envoy (initial_fetch_timeout 0): there is nothing to serve meanwhile.
-const warmTimeout = 5 * time.Second
-
-// slowTimeout is how long a Program waits for the module of a plugin that is new. The configuration from before serves meanwhile, or the pods from before do; then
-// the plugin's services refuse until it is there. A large module takes ten seconds to fetch and compile. Envoy waits for ever; but a pod that is not ready within 30
-// seconds is restarted (startupProbe of istiod's template), and one registry that does not answer must not hold up all services.
-const slowTimeout = 20 * time.Second
 
 // retainAfter is how long secrets are kept that the configuration does not name any more, for requests which began before.
 const retainAfter = 5 * time.Second
@@ -177,59 +167,25 @@ func (u *Updater) FiltersChanged() {
 func (u *Updater) Run(ctx context.Context) error {
 	cancel := u.Secrets.Subscribe(func(string) { u.recheck.Store(true); u.changed.Ring() }) // readiness and cold clusters may depend on it
 	defer cancel()
-	var timer, held, secretless <-chan time.Time
-	var coldSince time.Time // zero: no Program waits
-	late := givenUp{clusters: map[string]bool{}, awaits: map[program.Await]bool{}}
+	var withdrawalOver, waitOver <-chan time.Time
 	for {
-		u.Bell.Ring() // of what the last round has done
+		u.Bell.Ring() // The last round may have changed the list of problems.
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-u.changed:
-		case <-held:
-		case <-secretless: // a cluster has waited for its secret for long enough
+		case <-withdrawalOver:
+		case <-waitOver:
 			u.recheck.Store(true)
-		case <-timer:
-			timer = nil
-			u.giveUp(u.next(), late, time.Since(coldSince))
 		}
 		p := u.next()
-		secretless = u.secretless()
+		waitOver = u.nextTimeout()
 		if wait := u.empty.hold(u.InForce.Load(), p, u.XDS.Status().Streams); wait > 0 {
-			held = time.After(wait)
+			withdrawalOver = time.After(wait)
 			continue
 		}
-		if u.cold(p, late) {
-			if timer == nil && (u.Swapped.Load() != 0 || len(p.Awaits) > 0) {
-				coldSince = cmp.Or(coldSince, time.Now())
-				timer = time.After(warmTimeout)
-			}
-			continue
-		}
-		timer, coldSince = nil, time.Time{}
-		maps.DeleteFunc(late.awaits, func(a program.Await, _ bool) bool { return !slices.Contains(p.Awaits, a) }) // it is waited for when it is new again
-		u.swap(p)
-	}
-}
-
-// givenUp are clusters that stayed cold too long, and what did not come: they hold up nothing any more.
-type givenUp struct {
-	clusters map[string]bool
-	awaits   map[program.Await]bool
-}
-
-// giveUp stops waiting for what has had its time.
-func (u *Updater) giveUp(p *program.Program, late givenUp, waited time.Duration) {
-	for _, a := range p.Awaits {
-		if !late.awaits[a] && (!a.Slow || waited >= slowTimeout) {
-			u.Log.Warn("a part of the configuration does not come; going on without", "name", a.Name)
-			late.awaits[a] = true
-		}
-	}
-	for name, c := range p.Clusters {
-		if !c.Warm && !late.clusters[name] && u.Swapped.Load() != 0 {
-			u.Log.Warn("cluster has no endpoints yet; going on without", "cluster", name)
-			late.clusters[name] = true
+		if u.Swapped.Load() != 0 || u.isComplete(p) {
+			u.swap(p)
 		}
 	}
 }
@@ -244,8 +200,9 @@ func (u *Updater) next() *program.Program {
 	return p
 }
 
-// secretless tells when a cluster comes into force without its secret; nil: none does.
-func (u *Updater) secretless() <-chan time.Time {
+// nextTimeout returns a channel that fires when a cluster or a chain stops
+// waiting for a resource. It returns nil if nothing is waiting.
+func (u *Updater) nextTimeout() <-chan time.Time {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if next := u.compiler.Waits(); !next.IsZero() {
@@ -284,8 +241,8 @@ func (u *Updater) subscribe() {
 	}
 	u.XDS.Unsubscribe(xdsclient.TypeEndpoint, gone...)
 	u.XDS.Subscribe(xdsclient.TypeEndpoint, added...)
-	u.XDS.SetNames(xdsclient.TypeExtensionConfig, u.compiler.ECDSNames()...)
-	u.XDS.SetNames(xdsclient.TypeRoute, u.compiler.RDSNames()...)
+	u.setNames(xdsclient.TypeExtensionConfig, u.compiler.ECDSNames())
+	u.setNames(xdsclient.TypeRoute, u.compiler.RDSNames())
 	var ads []string
 	for _, sec := range u.compiler.SecretNames() {
 		u.Secrets.Require(sec.Name)
@@ -296,22 +253,30 @@ func (u *Updater) subscribe() {
 	u.XDS.SetNames(xdsclient.TypeSecret, ads...)
 }
 
-// cold tells whether a Program must wait: for the first listeners, for endpoints of clusters that are new, or for what its chains await.
-func (u *Updater) cold(p *program.Program, late givenUp) bool {
-	if u.Swapped.Load() == 0 && (len(p.Listeners) == 0 || len(p.Clusters) == 0 && u.XDS.Stats(xdsclient.TypeCluster).Accepted == 0) {
-		return true
+// setNames subscribes to the sorted names and forgets all other resources of the
+// type. istiod does not report that such a resource was deleted, so a stale copy
+// would take effect if its name were used again.
+func (u *Updater) setNames(typeURL string, names []string) {
+	u.XDS.SetNames(typeURL, names...)
+	maps.DeleteFunc(u.res.Of(typeURL, false), func(name string, _ config.Resource) bool {
+		_, subscribed := slices.BinarySearch(names, name)
+		return !subscribed
+	})
+}
+
+// isComplete reports whether p can be the first Program. Like Envoy, the proxy
+// waits indefinitely for its first listeners, clusters and endpoints.
+func (u *Updater) isComplete(p *program.Program) bool {
+	hasClusters := len(p.Clusters) > 0 || u.XDS.Stats(xdsclient.TypeCluster).Accepted > 0
+	if len(p.Listeners) == 0 || !hasClusters || len(p.Warming) > 0 {
+		return false
 	}
-	if slices.ContainsFunc(p.Awaits, func(a program.Await) bool { return !late.awaits[a] }) {
-		return true
-	}
-	for name := range u.touched {
-		if c := p.Clusters[name]; c != nil && !c.Warm && !late.clusters[name] {
-			if old := u.InForce.Load().Clusters[name]; old == nil || old.Warm {
-				return true
-			}
+	for _, c := range p.Clusters {
+		if !c.Warm {
+			return false
 		}
 	}
-	return false
+	return true
 }
 
 func (u *Updater) swap(p *program.Program) {

@@ -1,11 +1,14 @@
 package tcpproxy
 
 import (
+	"cmp"
+
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
 // These are the ways in which a session ends, beside what filters deny and the end of both sides: what logs have of it, and the cause if that is a failure.
@@ -15,7 +18,8 @@ var (
 	otherProtocol = filter.Denial{Details: "filter_chain_changed_protocol", Flag: telemetry.FlagNoRouteFound, Cause: failures.NoService}
 	// A policy about the name can't be asked, and the server may understand the hello.
 	unreadableHello = filter.Denial{Details: "tls_hello_unreadable", Cause: failures.BadRequest, Why: "a policy matches on the SNI, but the TLS ClientHello cannot be parsed"}
-	policyChanged   = filter.Denial{Details: "policy_changed", Flag: telemetry.FlagUnauthorizedExternalService}
+	policyChanged   = filter.Denial{Details: "policy_changed"}
+	drained         = filter.Denial{Details: "configuration_changed", Cause: failures.DurationLimit}
 	overloaded      = filter.Denial{Details: "overload", Flag: telemetry.FlagOverloadManagerTerminated, Cause: failures.Overload}
 
 	noCluster    = filter.Denial{Flag: telemetry.FlagNoClusterFound, Cause: failures.NoDestination}
@@ -45,6 +49,9 @@ func (s *Session) diagnose(tcp *program.TCP, d *filter.Denial) {
 		case failures.DurationLimit:
 			c.Limit, c.Setting = tcp.MaxDuration, "connectionPool.tcp.maxConnectionDuration"
 		}
+	}
+	if d == &drained {
+		c.Limit, c.Setting = cmp.Or(s.env.DrainTime, recheck.DefaultDrainTime), recheck.DrainSetting
 	}
 	s.env.Failures.Diagnose(&c)
 }

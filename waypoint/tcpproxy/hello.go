@@ -38,8 +38,19 @@ func (s *Session) passHello(o *sniff.Opening) {
 	s.checking.Lock()
 	s.info.RequestedServerName, s.info.UnreadableHello = h.ServerName, h.Kind == sniff.Unreadable
 	s.checking.Unlock()
-	if chain := s.chain(); chain != nil && chain.ReadsServerName {
-		s.Recheck()
+	chain, _ := s.chains.Current()
+	if unusable(chain) != nil || !chain.ReadsServerName {
+		chain = s.admitted // It still applies while the session drains.
+	}
+	if !chain.ReadsServerName {
+		return
+	}
+	if d := s.denied(chain); d != nil {
+		ended := *d
+		s.checking.Lock()
+		ended.Authz = s.info.Authz
+		s.checking.Unlock()
+		s.end(&ended)
 	}
 }
 

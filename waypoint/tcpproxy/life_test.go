@@ -82,17 +82,20 @@ func TestBothSides(t *testing.T) {
 		"the chain goes": func(m *mesh) {
 			m.chain.Store(nil)
 			m.session.Recheck()
-			m.want(reset, reset, "after 0s NR filter_chain_not_found, no_service 10.96.0.10:80")
+			time.Sleep(time.Minute)
+			m.want(reset, reset, "after 45s NR filter_chain_not_found, no_service 10.96.0.10:80")
 		},
 		"it becomes one for HTTP": func(m *mesh) {
 			m.chain.Store(&program.Chain{HTTP: &program.HTTP{}})
 			m.session.Recheck()
-			m.want(reset, reset, "after 0s NR filter_chain_changed_protocol, no_service 10.96.0.10:80")
+			time.Sleep(time.Minute)
+			m.want(reset, reset, "after 45s NR filter_chain_changed_protocol, no_service 10.96.0.10:80")
 		},
 		"it cannot be honoured any more": func(m *mesh) {
 			m.filters().Refused = errors.New("a filter that is not known")
 			m.session.Recheck()
-			m.want(reset, reset, "after 0s NFCF config_refused, refused_config a filter that is not known")
+			time.Sleep(time.Minute)
+			m.want(reset, reset, "after 45s NFCF config_refused, refused_config a filter that is not known")
 		},
 		"the server is to have TLS": func(m *mesh) {
 			m.secure()
@@ -212,7 +215,7 @@ func TestConnecting(t *testing.T) {
 		"policy changes meanwhile": func(m *mesh) {
 			m.opens[one] = time.Second / 2
 			m.begin()
-			m.filters(gate(func(*filter.Conn) *filter.Denial { return &filter.Denial{Details: "denied"} }))
+			m.filters(verdict("new", false))
 			m.session.Recheck()
 			time.Sleep(time.Second)
 			if synctest.Wait(); m.client.heard() != reset || m.server != nil && m.server.heard() != "<CANCEL>" || m.records[0].ConnectionTerminationDetails != "denied" {

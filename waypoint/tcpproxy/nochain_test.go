@@ -22,7 +22,7 @@ func (r *resets) Reset(c message.ResetCode) { r.codes = append(r.codes, c) }
 func TestChainThatIsGoneWhenTheSessionBegins(t *testing.T) {
 	env := &Env{Peer: func(*program.Endpoint, *hbone.Told) *telemetry.Peer { return nil }}
 	down := &resets{}
-	env.New(down, &filter.Conn{}, func() *program.Chain { return nil }).Serve(nil)
+	env.New(down, &filter.Conn{}, chainFunc(func() *program.Chain { return nil })).Serve(nil)
 	if len(down.codes) != 1 || env.Stats.Denied.Load() != 1 || env.Stats.Active.Load() != 0 {
 		t.Errorf("resets %v, denied %d, active %d", down.codes, env.Stats.Denied.Load(), env.Stats.Active.Load())
 	}

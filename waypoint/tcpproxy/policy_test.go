@@ -17,14 +17,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// verdict is a filter that says the same of everybody, in the name of a policy.
-func verdict(policy string, allowed bool) gate {
-	return func(c *filter.Conn) *filter.Denial {
-		if c.Authz = (telemetry.Authz{Verdict: &telemetry.Verdict{Policy: policy, Allowed: allowed}}); allowed {
-			return nil
-		}
-		return &filter.Denial{Details: "denied", CodeDetails: policy}
-	}
+// verdict is a policy that makes the same decision for every connection.
+func verdict(name string, allowed bool) *fixedPolicy {
+	return &fixedPolicy{telemetry.Verdict{Policy: name, Allowed: allowed}}
 }
 
 // The record of a session that is denied names the policy that has done so, and the service that it was for.
@@ -44,24 +39,26 @@ func TestRecordOfADenial(t *testing.T) {
 	}
 }
 
-// Filters begin anew each time, and know whether the session has begun. They hear nothing of one that is over.
-func TestWhatFiltersSee(t *testing.T) {
+// A filter sees a session once, however many pushes follow.
+func TestFiltersRunOnce(t *testing.T) {
 	inMesh(t, func(m *mesh) {
-		var begun []bool
+		calls := 0
 		m.tcp.Wanted = telemetry.WantReasons
-		m.filters(gate(func(c *filter.Conn) *filter.Denial {
-			if begun = append(begun, c.Begun); c.Authz.Verdict != nil || c.Metadata.Get("mine", "key") != nil || c.Wanted != telemetry.WantReasons {
-				m.t.Errorf("%+v", c)
+		counter := new(gate(func(c *filter.Conn) *filter.Denial {
+			if calls++; c.Begun || c.Wanted != telemetry.WantReasons {
+				m.t.Errorf("the filter sees %+v", c)
 			}
-			c.Metadata.SetString("mine", "key", "value")
 			return nil
-		}), verdict("all", true))
+		}))
+		m.filters(counter, verdict("old", true))
 		m.begin()
+		m.filters(counter, verdict("new", true))
 		m.session.Recheck()
+		time.Sleep(time.Minute)
 		_, _ = m.client.CloseWrite(), m.server.CloseWrite()
-		m.want("<end>", "<end>", "after 0s -")
-		if m.session.Recheck(); len(begun) != 2 || begun[0] || !begun[1] {
-			m.t.Errorf("begun: %v", begun)
+		m.want("<end>", "<end>", "after 1m0s -")
+		if m.session.Recheck(); calls != 1 {
+			m.t.Errorf("the filter ran %d times, want 1", calls)
 		}
 	})
 }
@@ -85,7 +82,7 @@ func TestPushWhileAQuestionIsAsked(t *testing.T) {
 			return nil
 		}))
 		m.begin()
-		m.session.Recheck() // the question is no new one yet
+		m.session.Recheck()
 		m.want("", nobody, "")
 		m.filters(verdict("new", false))
 		time.Sleep(time.Second)

@@ -140,14 +140,6 @@ func TestSessions(t *testing.T) {
 			}},
 		{name: "too long", chain: program.Chain{TCP: &program.TCP{Clusters: toServer, MaxDuration: time.Minute}}, details: "max_connection_duration", flag: telemetry.FlagDurationTimeout, lasts: time.Minute, bytes: 4, reports: 4, client: func(t *testing.T, c *end, _ *world, _ *Session) { say(t, c) }},
 		{name: "policy denies it", chain: program.Chain{TCP: &program.TCP{Clusters: toServer}}, denies: true, details: "denied by policy", reports: 1},
-		{name: "policy changes", chain: program.Chain{TCP: &program.TCP{Clusters: toServer}}, details: "denied by policy", bytes: 4, reports: 2,
-			client: func(t *testing.T, c *end, w *world, s *Session) {
-				say(t, c)
-				s.Recheck()
-				say(t, c) // nothing has changed
-				w.denies = true
-				s.Recheck()
-			}},
 		{name: "no such cluster", chain: program.Chain{TCP: &program.TCP{Clusters: []program.WeightedCluster{{Name: "gone"}}}}, flag: telemetry.FlagNoClusterFound, reports: 1},
 		{name: "no endpoint", chain: program.Chain{TCP: &program.TCP{Clusters: []program.WeightedCluster{{Name: "empty"}}}}, flag: telemetry.FlagNoHealthyUpstream, reports: 1},
 		{name: "nobody listens", chain: program.Chain{TCP: &program.TCP{Clusters: []program.WeightedCluster{{Name: "closed"}}}}, flag: telemetry.FlagUpstreamConnectionFailure, reports: 1},
@@ -164,7 +156,7 @@ func TestSessions(t *testing.T) {
 				m.Get("full").Hosts()[0].TryBeginSession()
 				tt.chain.Network, tt.chain.TCP.Logs = []filter.Network{w}, []filter.AccessLog{w}
 				here, client := pair()
-				s := env.New(hbone.FromNetConn(here), &filter.Conn{}, func() *program.Chain { return &tt.chain })
+				s := env.New(hbone.FromNetConn(here), &filter.Conn{}, chainFunc(func() *program.Chain { return &tt.chain }))
 				over := make(chan struct{})
 				go func() {
 					defer close(over)
@@ -234,9 +226,9 @@ func TestOpeningReachesTheServer(t *testing.T) {
 	if err := o.Begin(); err != nil {
 		t.Fatal(err)
 	}
-	s := env.New(down, &filter.Conn{}, func() *program.Chain {
+	s := env.New(down, &filter.Conn{}, chainFunc(func() *program.Chain {
 		return &program.Chain{TCP: &program.TCP{Clusters: []program.WeightedCluster{{Name: "c"}}}}
-	})
+	}))
 	s.Serve(o)
 	if got := <-heard; got != "first second" {
 		t.Errorf("%q", got)
@@ -261,14 +253,15 @@ func (a *asks) Connect(c *filter.Conn) *filter.Denial {
 	return nil
 }
 
-// A session begins when all questions about it are answered well. One that has begun is ended by a new question: nobody would wait for the answer.
+// A session begins when every service has allowed it. If a late server name
+// selects another service, the session is closed.
 func TestQuestions(t *testing.T) {
 	for _, answer := range []*filter.Denial{nil, {Details: "said no"}} {
 		env := (&world{}).env()
 		here, _ := pair()
 		first, second := &asks{who: "first"}, &asks{who: "second", answer: answer}
 		chain := &program.Chain{TCP: &program.TCP{}, Network: []filter.Network{first, second}}
-		s := env.New(hbone.FromNetConn(here), &filter.Conn{}, func() *program.Chain { return chain })
+		s := env.New(hbone.FromNetConn(here), &filter.Conn{}, chainFunc(func() *program.Chain { return chain }))
 		s.Serve(nil) // to no cluster, if it begins
 		if begun := env.Stats.Failed.Load() == 1; begun != (answer == nil) || begun == (env.Stats.Denied.Load() == 1) || first.asked != 1 || second.asked != 1 {
 			t.Errorf("%v: begun %t, asked %d and %d times", answer, begun, first.asked, second.asked)
@@ -302,9 +295,9 @@ func TestServerBreaksOff(t *testing.T) {
 	defer env.Clusters.Close()
 	here, client := pair()
 	go func() { _, _ = client.Write([]byte("word")) }()
-	env.New(hbone.FromNetConn(here), &filter.Conn{}, func() *program.Chain {
+	env.New(hbone.FromNetConn(here), &filter.Conn{}, chainFunc(func() *program.Chain {
 		return &program.Chain{TCP: &program.TCP{Clusters: []program.WeightedCluster{{Name: "breaks"}}, Logs: []filter.AccessLog{w}}}
-	}).Serve(nil)
+	})).Serve(nil)
 	if f := w.last.Failure; f == nil || f.Cause != failures.EndpointReset || !w.last.Flags.Has(telemetry.FlagUpstreamConnectionTermination) {
 		t.Errorf("%+v, flags %v", f, w.last.Flags)
 	}

@@ -195,7 +195,7 @@ func (m *mesh) push() {
 
 // filters puts a chain with these in force.
 func (m *mesh) filters(list ...filter.Network) *program.Chain {
-	c := &program.Chain{Name: "chain", TCP: m.tcp, Network: list}
+	c := &program.Chain{Name: "chain", TCP: m.tcp, Network: list, NetworkPlan: planOf(list...)}
 	m.chain.Store(c)
 	return c
 }
@@ -204,7 +204,7 @@ func (m *mesh) filters(list ...filter.Network) *program.Chain {
 func (m *mesh) begin() {
 	m.push()
 	c := h2.NewClient(m.serve(func(string) time.Duration { return 0 }, func(down message.Conn) {
-		m.session = m.env.New(down, &m.info, m.chain.Load)
+		m.session = m.env.New(down, &m.info, chainFunc(m.chain.Load))
 		var o *sniff.Opening
 		if m.hello != nil {
 			o = sniff.Open(down, time.Millisecond)

@@ -14,9 +14,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/memory"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
 )
 
@@ -70,14 +72,23 @@ func (p *port) h2() h2.Options {
 	return o
 }
 
+// A client is the peer of an HBONE connection. It is the connection's Data.
+type client struct {
+	filter.Conn
+	opened time.Time
+	// checked identifies the TLS settings that the client was last verified
+	// against after a push. It is guarded by Server.rechecking.
+	checked identity.Settings
+}
+
 // opened notes what a finished handshake proved, for all CONNECT requests of the connection.
 func (p *port) opened(c *hbone.Conn) {
 	remote := hbone.AddrPort(c.Remote)
-	info := &filter.Conn{
+	info := &client{opened: time.Now(), Conn: filter.Conn{
 		ID: p.server.newID(), Local: hbone.AddrPort(c.Local), Remote: remote, RemoteText: remote.String(), TLS: true,
 		RequestedServerName: sniff.LowerName(c.TLS.ServerName), // a policy on it, and the log, see it as Envoy has it
 		Handshake:           &telemetry.TLS{State: &c.TLS},
-	}
+	}}
 	if l := p.now(); l != nil && l.TLS != nil {
 		info.Listener = l.Name
 		if ctx, err := p.server.Contexts.Server(l.TLS.Key, l.TLS.Context); err == nil {
@@ -96,11 +107,9 @@ func (p *port) connect(st *h2.Stream, c *hbone.Conn) {
 		st.Reset(message.InternalError) // there is nothing to serve it with
 		return
 	}
-	info := c.Data.(*filter.Conn)
+	info := &c.Data.(*client).Conn
 	if len(chain.Network) > 0 { // they may write filter state, of which each CONNECT has its own
-		own := *info
-		info = &own
-		info.State = info.State.Clone()
+		info = info.Clone()
 		if d := denied(st, chain, info); d != nil {
 			d.Hold(st)
 			st.Reset(message.ConnectError)
@@ -113,17 +122,23 @@ func (p *port) connect(st *h2.Stream, c *hbone.Conn) {
 // Now implements [exchange.Chains]: it returns the chain of the CONNECT requests that come to the port, nil if there is none.
 func (p *port) Now() *program.Chain {
 	l := p.now()
-	if l == nil || l.Refused != nil || l.Chain == nil || l.Chain.HTTP == nil {
+	if l == nil || l.Refused != nil {
 		return nil
 	}
-	return l.Chain
+	if chain := p.server.InForce.Load().Serving(l.Chain); chain != nil && chain.HTTP != nil {
+		return chain
+	}
+	return nil
 }
+
+// Current implements [exchange.Chains].
+func (p *port) Current() (*program.Chain, recheck.Result) { return p.Now(), recheck.Result{} }
 
 // overloaded tells whether a new tunnel is refused while the budget for what waits to be read is used up: the nearest thing that a
 // waypoint has to Envoy's overload manager. Others have to make room for a client that has few. Who is refused is told that it may ask again
 // (REFUSED_STREAM), counted and logged.
 func (p *port) overloaded(c *hbone.Conn) (refuse bool) {
-	info := c.Data.(*filter.Conn)
+	info := &c.Data.(*client).Conn
 	if p.server.Share.Give(info.Remote) {
 		return false
 	}
@@ -148,7 +163,7 @@ func (p *port) overloaded(c *hbone.Conn) (refuse bool) {
 func (s *Server) connections() (all []memory.Connection) {
 	for _, a := range s.Acceptors() {
 		for _, c := range a.Conns() {
-			info := c.Data.(*filter.Conn)
+			info := &c.Data.(*client).Conn
 			all = append(all, memory.Connection{Client: info.PeerURISAN, Remote: info.Remote, Tunnels: c.H2()})
 		}
 	}

@@ -3,14 +3,17 @@ package tunnel
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
 // port is one bound address. Which listener serves it is looked up for each connection, so that a push changes what new
@@ -22,10 +25,11 @@ type port struct {
 	acceptor *hbone.Acceptor
 	// last is the listener that the address had in the configuration before: when it has none any more, connections end by that one.
 	last atomic.Pointer[program.Listener]
-}
 
-// replacedGrace is how long the connections of a listener that is gone may go on: ProxyConfig.drainDuration's default, which Envoy keeps to.
-const replacedGrace = 45 * time.Second
+	mu          sync.Mutex
+	plan        *recheck.Plan // of the HTTP filters for CONNECT requests
+	planChanged time.Time     // when the stages of plan last changed
+}
 
 // Bind makes the sockets those that the Program names; it returns what could not be bound. A listener whose certificate has not come yet
 // is left for the next time, which its coming brings about: a client that nobody listens to tries another endpoint, one whose handshake
@@ -48,7 +52,7 @@ func (s *Server) Bind(prog *program.Program) error {
 	for a, p := range s.bound {
 		if wanted[a] == nil {
 			_ = p.listener.Close() // stops Accept; connections go on
-			p.acceptor.Drain(hbone.Drain{Grace: replacedGrace, Latecomers: s.Latecomers})
+			p.acceptor.Drain(hbone.Drain{Grace: s.DrainTime, Latecomers: s.Latecomers})
 			delete(s.bound, a)
 		}
 	}
@@ -92,6 +96,13 @@ func (s *Server) open(a netip.AddrPort) error {
 		}
 	}()
 	return nil
+}
+
+// ports returns the ports that are bound.
+func (s *Server) ports() []*port {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Values(s.bound))
 }
 
 // IsOpen tells whether all addresses of the Program's listeners are bound.

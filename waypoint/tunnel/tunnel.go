@@ -4,14 +4,14 @@
 //	accept.go     an HBONE connection: TLS, who the client is, and its streams. Each is a CONNECT, an exchange like any other
 //	tunnel.go     what is inside of a CONNECT: to which service, which protocol, which filter chain. That chain makes it requests
 //	              (package exchange) or a TCP session (package tcpproxy)
+//	recheck.go    how a configuration push affects open tunnels and HBONE connections
 //	parked.go     a tunnel whose client has said nothing yet; speakers.go finds out whether it waits for the server
-//
-// A tunnel looks its chain up when it opens and whenever another configuration has taken force: for each request (HTTP), and at once ([Server.Recheck], TCP).
 //
 // It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package tunnel
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -36,6 +36,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/memory"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
 	"github.com/gowaypoint/gowaypoint/waypoint/tcpproxy"
 )
@@ -59,6 +60,10 @@ type Options struct {
 	Life program.ConnectionLife
 	// Latecomers is for how long clients may still come to a listener that is gone.
 	Latecomers time.Duration
+	// DrainTime is how long connections and tunnels may continue after a push has
+	// removed their listener, rejected their client or changed one of their guards.
+	// If it is zero, [recheck.DefaultDrainTime] applies.
+	DrainTime time.Duration
 }
 
 // Server serves the ports of the configuration in force, and the tunnels that clients open there.
@@ -82,6 +87,7 @@ type Server struct {
 
 // New returns a Server that has no port yet; see [Server.Bind].
 func New(o Options) *Server {
+	o.DrainTime = cmp.Or(o.DrainTime, recheck.DefaultDrainTime)
 	s := &Server{Options: o, bound: map[netip.AddrPort]*port{}}
 	s.Share = memory.NewFairShare(s.connections)
 	o.Exchange.Enter = s.enter
@@ -91,16 +97,6 @@ func New(o Options) *Server {
 // newID returns the number of a connection, be it one of HBONE or one inside of a tunnel.
 func (s *Server) newID() uint64 { return s.lastID.Add(1) }
 
-// Recheck asks about all that is under way in tunnels whether it may go on under the configuration in force, and ends what may not.
-func (s *Server) Recheck() {
-	s.rechecking.Lock() // the next push has its turn when this one is through
-	defer s.rechecking.Unlock()
-	for session := range s.sessions.Range {
-		session.(*tcpproxy.Session).Recheck()
-	}
-	s.Exchange.Recheck()
-}
-
 // enter makes the inside of a CONNECT before it is answered. Envoy's answer to one that leads nowhere has two forms, and this is what
 // makes the difference: without sniffing the chain is picked at once and its absence is a 503; with sniffing the 200 comes first
 // and a reset follows.
@@ -109,9 +105,6 @@ func (s *Server) enter(x *filter.Exchange, a *exchange.Admission, to *program.Di
 		return nil // the exchange says why
 	}
 	c := &inner{server: s, connect: a, listener: to.Name, to: to}
-	if p := s.InForce.Load(); p.Dispatches[to.Name] == to {
-		c.met = p.Version
-	}
 	in := &c.info
 	in.ID, in.Peer, in.Opened = s.newID(), x.Conn.Peer, x.Record.Start.UnixNano()
 	in.Listener = to.Name
@@ -161,17 +154,20 @@ type inner struct {
 	spoke     atomic.Bool         // the client has said something, or has left
 	conn      exchange.Connection // of HTTP
 
-	// met is the version of the configuration that the CONNECT met, whose network filters have seen the connection; 0: it was being replaced.
-	met uint64
-
 	// What the CONNECT met; until Serve.
 	to   *program.Dispatch
 	leaf *program.ProtocolMatch
 
-	mu sync.Mutex // held while the chain is looked for
-	// found is nil at first: the tunnel's first chain is by the configuration that its CONNECT met, which may be gone by now.
-	found atomic.Pointer[found] // HTTP/2 streams of one tunnel ask at the same time
-	first found                 // where found points to, unless the configuration changes
+	carriesHTTP bool // set before the first view is computed
+
+	// admitting is held while changed network filters see the tunnel, which may
+	// involve calling a service. It is taken before mu.
+	admitting sync.Mutex
+	// mu is held while a view is computed. It guards connect and networkPlan.
+	mu          sync.Mutex
+	networkPlan *recheck.Plan        // the network filters that an HTTP tunnel has passed
+	view        atomic.Pointer[view] // nil until it is first needed
+	firstView   view                 // saves an allocation while no push arrives
 }
 
 // Serve implements [exchange.Inside].
@@ -197,7 +193,7 @@ func (c *inner) Serve(t message.Conn) {
 	}
 	var chain *program.Chain
 	if leaf != nil {
-		chain = leaf.ForProtocol(c.protocol)
+		chain = s.InForce.Load().Serving(leaf.ForProtocol(c.protocol))
 	}
 	if chain == nil {
 		logNoChain(&c.info, to, s.Failures)
@@ -208,7 +204,7 @@ func (c *inner) Serve(t message.Conn) {
 	case chain.HTTP != nil:
 		s.serveHTTP(t, c, chain, o.Bytes())
 	case chain.TCP != nil || chain.Refused != nil:
-		session := s.TCP.New(t, &c.info, c.now)
+		session := s.TCP.New(t, &c.info, c)
 		if to.InspectsTLS(port) {
 			if o == nil {
 				o = sniff.Open(t, to.InspectTimeout)
@@ -295,6 +291,7 @@ func (s *Server) serveHTTP(t message.Conn, c *inner, chain *program.Chain, prefi
 		return
 	}
 	c.info.Begun, c.conn.Conn = true, t
+	c.carriesHTTP, c.networkPlan = true, chain.NetworkPlan
 	if chain.HTTP.Codec == hcmv3.HttpConnectionManager_AUTO && c.protocol == program.NotSniffed && len(prefix) == 0 {
 		s.speakers.watch(s, c, chain)
 		if c.awaitOrPark() {
@@ -370,70 +367,4 @@ func logNoChain(in *filter.Conn, to *program.Dispatch, log *diagnosis.Log) {
 	for _, l := range to.Logs {
 		l.Log(r)
 	}
-}
-
-// found is the chain by one configuration; nil: it has none for this connection.
-type found struct {
-	program *program.Program
-	chain   *program.Chain
-}
-
-// Now implements [exchange.Chains].
-func (c *inner) Now() *program.Chain { return c.now() }
-
-// now returns the chain by the configuration in force, nil when there is none any more.
-func (c *inner) now() *program.Chain {
-	p := c.server.InForce.Load()
-	f := c.found.Load()
-	if f == nil || p != f.program {
-		c.mu.Lock() // network filters see one connection one at a time; and all that is in the tunnel waits for what they ask
-		defer c.mu.Unlock()
-		f = c.found.Load()
-		if f != nil && f.program == p {
-			return f.chain
-		}
-		if f == nil {
-			f = &c.first
-		} else {
-			f = new(found)
-		}
-		f.program = p
-		if d := p.Dispatches[c.listener]; d != nil && d.Refused == nil && c.opens() {
-			if leaf := d.Lookup(c.authority, c.info.Local); leaf != nil {
-				f.chain = leaf.ForProtocol(c.protocol)
-			}
-		}
-		// TCP sessions run their network filters themselves. In front of HTTP they run when the connection begins and when the
-		// configuration has changed, also before the first request of a client that has said nothing for long.
-		if f.chain != nil && f.chain.HTTP != nil && p.Version != c.met && denied(anybody{}, f.chain, &c.info) != nil {
-			f.chain = nil
-		}
-		c.found.Store(f)
-	}
-	return f.chain
-}
-
-// opens tells whether the tunnel's CONNECT would open it by the configuration in force, too.
-func (c *inner) opens() bool {
-	a := c.connect
-	now := a.Chains.Now()
-	if now == a.By {
-		return true
-	}
-	if now == nil {
-		return false
-	}
-	if len(now.Network) > 0 {
-		conn := *a.Conn
-		conn.State, conn.Metadata = conn.State.Clone(), filter.Metadata{}
-		if denied(anybody{}, now, &conn) != nil {
-			return false
-		}
-		a.Conn = &conn
-	}
-	if c.server.Exchange.Refuses(a, now) != nil {
-		return false
-	}
-	a.By = now
-	return true
 }

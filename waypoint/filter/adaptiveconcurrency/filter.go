@@ -33,7 +33,6 @@ func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 
 type httpFilter struct {
 	filter.Named
-	filter.JustOnce
 	off     bool
 	status  int
 	limit   *gradient

@@ -52,7 +52,6 @@ var goodGRPC = []uint32{0, 1, 2, 3, 5, 6, 7, 9, 11, 12, 16}
 
 type httpFilter struct {
 	filter.Named
-	filter.JustOnce
 	off                         bool
 	http                        []*typev3.Int32Range // statuses that are successes; none: those below 500
 	grpc                        []uint32

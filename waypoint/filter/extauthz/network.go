@@ -19,9 +19,9 @@ import (
 
 // Network returns the compiler of the network filter, which asks about connections.
 //
-// It asks before anything is dialled, and after all other filters have let the connection pass; Envoy asks at the client's first byte. An open
-// connection is not asked about again. One that a policy concerns only since the configuration has changed is closed instead, so that its
-// client comes again and is asked about.
+// It calls the service after all other filters have allowed the connection, and
+// before the upstream connection is opened. Envoy calls it at the client's first
+// byte. A push never causes a call for an open TCP session.
 func Network(parts proxy.Parts) filter.Compiler[filter.Network] {
 	o := parts.WithDefaults()
 	return filter.Of(func(name filter.Named, c *networkv3.ExtAuthz) (filter.Network, error) { return newNetwork(name, c, o) })

@@ -190,7 +190,6 @@ func (a *abort) reply(x *filter.Exchange, draw func(uint64) uint64) (r filter.Re
 
 type httpFilter struct {
 	filter.Named
-	filter.JustOnce
 	*settings
 	draw                      func(n uint64) uint64
 	active                    atomic.Int64 // requests of this filter with a fault, until they are over

@@ -52,7 +52,6 @@ func HTTP() filter.Compiler[filter.HTTP] {
 type httpFilter struct {
 	filter.Named
 	filter.Noted
-	filter.JustOnce
 }
 
 // counter is the state of one request. The two directions belong to a goroutine each.

@@ -189,7 +189,6 @@ func (s *source) find(at string, c *localv3.LocalRateLimit) (*place, error) {
 type httpFilter struct {
 	*source
 	filter.Named
-	filter.JustOnce
 	*settings
 }
 

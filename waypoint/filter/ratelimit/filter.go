@@ -113,7 +113,6 @@ type httpFilter struct {
 	*proxy.Parts
 	filter.Named
 	filter.Noted
-	filter.JustOnce
 	service *rpc.Service
 	timeout time.Duration // 0: none
 

@@ -16,8 +16,9 @@ import (
 
 // Network returns the compiler of the network filter.
 //
-// The filter decides before anything is dialled, and again about an open connection when the configuration has changed; both
-// are counted. Envoy decides at the client's first byte, when a server that speaks first has been heard already.
+// The filter decides before the upstream connection is opened. Envoy decides at
+// the client's first byte, by which time a server that speaks first has already
+// sent its greeting.
 func Network(o Options) filter.Compiler[filter.Network] {
 	o = o.withDefaults()
 	return filter.Compiler[filter.Network]{

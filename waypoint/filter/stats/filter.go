@@ -41,7 +41,6 @@ func Network(mesh *metrics.Mesh) filter.Compiler[filter.Network] {
 type httpFilter struct {
 	filter.Named
 	filter.Noted
-	filter.JustOnce
 	chain   *metrics.Chain
 	streams streams
 }

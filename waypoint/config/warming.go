@@ -1,0 +1,80 @@
+package config
+
+import (
+	"slices"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/program"
+)
+
+// A filter chain is warming while it waits for an extension config (ECDS), a
+// route configuration (RDS) or a Wasm module. The previous version of the chain
+// keeps serving meanwhile, and all other chains are updated immediately. When
+// the wait times out, the new version takes effect and fails closed.
+
+const (
+	// resourceTimeout limits the wait for a resource from istiod, which normally
+	// arrives within milliseconds. It also delays that Service's policy changes,
+	// so it is short.
+	resourceTimeout = 5 * time.Second
+
+	// moduleTimeout limits the wait for a Wasm module. A large module takes ten
+	// seconds to download and compile. Envoy waits indefinitely, but the startup
+	// probe in istiod's template restarts a pod that is not ready in 30 seconds.
+	moduleTimeout = 20 * time.Second
+)
+
+// warming is the state of a warming chain.
+type warming struct {
+	since time.Time
+	// previous serves until the chain is warm. It is nil if the chain is new or
+	// its previous version failed closed.
+	previous *program.Chain
+}
+
+// startWarming marks a newly compiled chain as warming if it waits for
+// something. last is the previous version of the chain, or nil.
+func startWarming(ch, last *compiledChain) {
+	switch {
+	case len(ch.awaits) == 0:
+	case last == nil:
+		ch.warming = &warming{since: time.Now()}
+	case last.warming != nil:
+		// Further pushes do not extend the wait.
+		ch.warming = last.warming
+	case last.out.Refused == nil:
+		ch.warming = &warming{since: time.Now(), previous: last.out}
+	case !slices.Equal(ch.awaits, last.awaits):
+		ch.warming = &warming{since: time.Now()}
+	}
+}
+
+// warmingDeadline returns when the warming chain stops waiting.
+func (c *compiledChain) warmingDeadline() time.Time {
+	if slices.ContainsFunc(c.awaits, func(a program.Await) bool { return a.Slow }) {
+		return c.warming.since.Add(moduleTimeout)
+	}
+	return c.warming.since.Add(resourceTimeout)
+}
+
+// updateWarming records the listener's warming chains in p, and ends the waits
+// that have timed out.
+func (c *Compiler) updateWarming(ls *compiledListener, p *program.Program) {
+	for _, ch := range ls.faulty {
+		if ch.warming == nil {
+			continue
+		}
+		deadline := ch.warmingDeadline()
+		if !time.Now().Before(deadline) {
+			ch.warming = nil
+			continue
+		}
+		if p.Warming == nil {
+			p.Warming = map[*program.Chain]*program.Chain{}
+		}
+		p.Warming[ch.out] = ch.warming.previous
+		if c.nextWarmingDeadline.IsZero() || deadline.Before(c.nextWarmingDeadline) {
+			c.nextWarmingDeadline = deadline
+		}
+	}
+}

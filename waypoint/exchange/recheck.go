@@ -1,0 +1,180 @@
+package exchange
+
+import (
+	"net/http"
+	"sync/atomic"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+)
+
+// After a push, package recheck decides whether a request is kept, drained or
+// denied. This file applies the result:
+//
+//   - A denied request that has not been sent upstream gets a 403.
+//   - A denied WebSocket, or a denied request whose response has begun, is reset
+//     immediately.
+//   - Any other request that is not kept may complete. It is reset if it is still
+//     in flight after the drain time. It never receives a different response,
+//     because the upstream may already have acted on it.
+
+// recheckState is the state of a request that only a recheck reads. It is
+// allocated separately to keep the exchange's hot fields in few cache lines.
+type recheckState struct {
+	chains    Chains       // nil if the request is never rechecked
+	shared    *filter.Conn // the connection that exchange.own is a copy of
+	snapshots recheck.Snapshots
+	// responding is set just before the headers of a response with a body are
+	// sent to the client.
+	responding atomic.Bool
+
+	// The following fields are guarded by deadlines.mu.
+
+	checked *program.Chain // the chain that result applies to
+	result  recheck.Result
+	denial  *filter.Denial // the latest denial, for the response and the log
+	drain   recheck.Timer
+}
+
+// Recheck applies the active configuration to all requests that have an
+// upstream stream. Other requests recheck themselves before their next attempt.
+// Recheck does not wait for the network.
+func (env *Env) Recheck() {
+	for _, e := range env.exchanges.all() {
+		if generation, chains := e.pin(); chains != nil {
+			chain, tunnel := chains.Current()
+			e.recheck(generation, chain, tunnel, true)
+		}
+	}
+}
+
+// pin returns the generation and the chains of the request that is using e. The
+// chains are nil if no request with an upstream stream is using it.
+func (e *exchange) pin() (generation uint64, chains Chains) {
+	d := &e.deadlines
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.up == nil || e.chains == nil {
+		return 0, nil
+	}
+	d.timed = true // The next request that uses e gets a new generation.
+	return d.generation, e.chains
+}
+
+// recheckBeforeAttempt applies a push that happened while the request had no
+// upstream stream. It returns the ending of a request that must not be sent.
+func (e *exchange) recheckBeforeAttempt(chain *program.Chain, tunnel recheck.Result) *ending {
+	generation, _ := e.pin()
+	e.recheck(generation, chain, tunnel, e.wasSent())
+	return e.timedOut()
+}
+
+// wasSent reports whether an attempt has sent the request upstream.
+func (e *exchange) wasSent() bool { return e.rec.UpstreamWireBytesSent > 0 }
+
+// recheck applies chain to the request with the given generation. tunnel is the
+// result for the tunnel that carries the request, and sent says whether the
+// upstream may have received the request.
+func (e *exchange) recheck(generation uint64, chain *program.Chain, tunnel recheck.Result, sent bool) {
+	d := &e.deadlines
+	d.mu.Lock()
+	if d.up == nil || d.generation != generation {
+		d.mu.Unlock()
+		return
+	}
+	result := tunnel.Or(e.resultLocked(chain))
+	resetNow := result.Action == recheck.Deny && (!sent || e.snapshots.IsUpgrade() || e.responding.Load())
+	if !e.lease.Way().Holds() {
+		// The upstream now requires stricter TLS than this connection has.
+		result = result.Or(recheck.Result{Action: recheck.Drain})
+		resetNow = resetNow || e.snapshots.IsUpgrade()
+	}
+	e.denial = result.Denial
+	switch {
+	case resetNow:
+		d.passed = withdrawn
+		d.endWait() // It unlocks d.mu.
+		return
+	case result.Action == recheck.Keep:
+		e.drain.Stop()
+	default:
+		e.drain.Start(e.env.DrainTime, func() { d.expire(generation, withdrawn) })
+	}
+	d.mu.Unlock()
+}
+
+// resultLocked compares chain with the one that admitted the request.
+func (e *exchange) resultLocked(chain *program.Chain) recheck.Result {
+	if chain == nil || chain.HTTP == nil || chain.Refused != nil {
+		return recheck.Result{Action: recheck.Drain}
+	}
+	if chain != e.checked {
+		e.checked = chain
+		e.result = recheck.Request(e.http.Plan, chain.HTTP.Plan, &e.snapshots, recheck.Fixed{
+			Conn: e.x.Conn, Remote: e.rec.DownstreamRemote, DirectRemote: e.rec.DownstreamDirectRemote,
+			Claimed: e.x.Claimed, IgnorePathParameters: e.x.IgnorePathParameters,
+		})
+	}
+	return e.result
+}
+
+// noteWithdrawn records why a push ended the request. It returns the denial, or
+// nil if no policy denied the request.
+func (e *exchange) noteWithdrawn() *filter.Denial {
+	e.deadlines.mu.Lock()
+	denial := e.denial
+	e.deadlines.mu.Unlock()
+	if denial == nil {
+		e.note(withdrawn.flag, withdrawn.details)
+		t := e.more()
+		t.cause, t.timeout = withdrawn.cause, withdrawn
+		return nil
+	}
+	e.note(denial.Flag, denial.Details)
+	e.rec.Authz = denial.Authz
+	return denial
+}
+
+// withdraw ends a request that a push stopped before its response began.
+func (e *exchange) withdraw() {
+	if denial := e.noteWithdrawn(); denial != nil && !e.wasSent() {
+		e.reply(filter.Reply{Status: http.StatusForbidden, Body: "RBAC: access denied", Details: denial.Details})
+		return
+	}
+	e.down.Reset(message.InternalError)
+}
+
+// An Admission holds what a tunnel needs to recheck the CONNECT request that
+// opened it. It is not safe for concurrent use.
+type Admission struct {
+	// Chains finds the chain that would serve the CONNECT request now.
+	Chains Chains
+	// Conn is the HBONE connection. Other tunnels may share it.
+	Conn *filter.Conn
+	// NetworkPlan describes the network filters that Conn has passed.
+	NetworkPlan *recheck.Plan
+
+	plan      *recheck.Plan
+	snapshots recheck.Snapshots
+}
+
+// admission returns the admission of a CONNECT request. It stays valid after e
+// is reused.
+func (e *exchange) admission() *Admission {
+	a := &Admission{
+		Chains: e.chains, Conn: e.x.Conn, NetworkPlan: e.chain.NetworkPlan,
+		plan: e.http.Plan, snapshots: e.snapshots.Clone(),
+	}
+	if a.Conn == &e.own {
+		a.Conn = e.shared
+	}
+	return a
+}
+
+// Recheck compares the HTTP filters of h with those that admitted the CONNECT
+// request.
+func (a *Admission) Recheck(h *program.HTTP) recheck.Result {
+	return recheck.Request(a.plan, h.Plan, &a.snapshots, recheck.Fixed{Conn: a.Conn})
+}

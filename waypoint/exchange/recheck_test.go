@@ -1,0 +1,121 @@
+package exchange
+
+import (
+	"crypto/sha256"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+)
+
+// addFilter appends the test filter that spec describes to h and to its plan.
+// "policy NAME:VALUE" denies requests with that header, "limits" and "sleeps" are
+// passive, and all other filters are guards.
+func addFilter(h *program.HTTP, spec string) {
+	if h.Plan == nil {
+		h.Plan = new(recheck.Plan)
+	}
+	sum := sha256.Sum256([]byte(spec))
+	key := recheck.Key(sum[:])
+	switch name, value, _ := strings.Cut(spec, " "); name {
+	case "policy":
+		h.Plan.AddPolicy(key, headerPolicy(value))
+		h.Filters = append(h.Filters, program.NewFilter(headerPolicy(value)))
+	case "limits", "sleeps":
+		h.Filters = append(h.Filters, filterNamed(spec))
+	default:
+		f := filterNamed(spec)
+		f.Stage = true
+		h.Plan.AddGuard(key)
+		h.Filters = append(h.Filters, f)
+	}
+}
+
+// headerPolicy denies requests that have the header NAME:VALUE.
+type headerPolicy string
+
+func (headerPolicy) Name() string        { return "policy" }
+func (headerPolicy) MarksRequests() bool { return false }
+
+func (p headerPolicy) Request(x *filter.Exchange) filter.Action {
+	if denial, _ := p.Reevaluate(x, false); denial != nil {
+		return x.Reply(filter.Reply{Status: 403, Details: denial.Details})
+	}
+	return filter.Continue
+}
+
+func (p headerPolicy) Reevaluate(x *filter.Exchange, stale bool) (*filter.Denial, bool) {
+	name, value, _ := strings.Cut(string(p), ":")
+	if got, _ := x.Request.Get(name); stale || got != value {
+		return nil, !stale
+	}
+	return &filter.Denial{Details: "new_policy", Authz: telemetry.Authz{Verdict: &telemetry.Verdict{Policy: "shop/new"}}}, true
+}
+
+// idleStream is a stream that records how it is reset.
+type idleStream struct {
+	message.Stream
+	version message.Version
+	resets  *[]message.ResetCode
+}
+
+func (s idleStream) Version() message.Version          { return s.version }
+func (idleStream) Trailer() *header.Fields             { return nil }
+func (idleStream) WriteHead(*message.Head, bool) error { return nil }
+func (idleStream) Flush() error                        { return nil }
+func (idleStream) Read([]byte) (int, error)            { return 0, io.EOF }
+func (idleStream) Buffered() (int, bool)               { return 0, true }
+func (idleStream) OnReset(func(*message.ResetError))   {}
+
+func (s idleStream) Reset(code message.ResetCode) {
+	if s.resets != nil {
+		*s.resets = append(*s.resets, code)
+	}
+}
+
+// Exchanges are pooled, so by the time a recheck reaches one it may hold another
+// request.
+func TestRecheckAffectsOnlyThePinnedRequest(t *testing.T) {
+	for _, c := range []struct {
+		name        string
+		generation  uint64
+		hasUpstream bool
+		wantReset   bool
+	}{
+		{"the same request", 1, true, true},
+		{"between two attempts", 1, false, false},
+		{"the next request", 2, true, false},
+	} {
+		var resets []message.ResetCode
+		e := newExchange()
+		if e.generation = c.generation; c.hasUpstream {
+			e.up = idleStream{resets: &resets}
+		}
+		e.recheck(1, nil, recheck.Result{Action: recheck.Deny, Denial: &filter.Denial{}}, false)
+		if (e.timedOut() == withdrawn) != c.wantReset || slices.Contains(resets, message.Cancel) != c.wantReset {
+			t.Errorf("%s: ending %v, resets %v; want a reset: %t", c.name, e.timedOut(), resets, c.wantReset)
+		}
+	}
+}
+
+func TestPin(t *testing.T) {
+	e := newExchange()
+	e.chains, e.generation = newWorld(t), 5
+	if _, chains := e.pin(); chains != nil || e.timed {
+		t.Error("a request without an upstream stream was pinned")
+	}
+	e.up = idleStream{}
+	if generation, chains := e.pin(); generation != 5 || chains == nil {
+		t.Errorf("pin() = %d, %v; want generation 5 and the chains", generation, chains)
+	}
+	if e.deadlines.release(); e.generation == 5 {
+		t.Error("the next request has the same generation")
+	}
+}

@@ -1,0 +1,28 @@
+package filter
+
+// A Policy is an HTTP or network filter whose decision is a pure function of a
+// request's attributes. After a configuration push, it is the only kind of
+// filter that is evaluated again for in-flight requests and open connections.
+type Policy interface {
+	// Reevaluate returns the denial for x, or nil if the policy allows it. For
+	// a connection, only x.Conn is set. Reevaluate does not block, modify x or
+	// change a counter.
+	//
+	// If stale is true, the filters before the policy have changed since x
+	// passed them. The result is then certain only if it does not depend on
+	// headers, metadata or filter state that those filters could have written.
+	Reevaluate(x *Exchange, stale bool) (denial *Denial, certain bool)
+
+	// MarksRequests reports whether the filter also writes metadata that a later
+	// filter acts on, as it does for an AuthorizationPolicy with action CUSTOM.
+	MarksRequests() bool
+}
+
+// A Versioned filter does not always run the configuration that it was compiled
+// from. For example, a Wasm filter can keep running its previous module while
+// the next one is downloaded.
+type Versioned interface {
+	// Version identifies the code and configuration that the filter runs.
+	// In-flight requests are drained when it changes.
+	Version() string
+}

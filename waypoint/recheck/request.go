@@ -1,0 +1,105 @@
+package recheck
+
+import (
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// Snapshots holds the attributes of a request before its first filter and after
+// each stage of its [Plan]. A later push can insert a policy at any of these
+// positions. The zero value is empty. It is not safe for concurrent use.
+type Snapshots struct{ list []snapshot }
+
+type snapshot struct {
+	head     *message.Head
+	metadata filter.Metadata
+	state    filter.State
+}
+
+// Save appends the current attributes of x. It reuses the memory of snapshots
+// that [Snapshots.Reset] has cleared.
+func (s *Snapshots) Save(x *filter.Exchange) {
+	s.list = slices.Grow(s.list, 1)[:len(s.list)+1]
+	last := &s.list[len(s.list)-1]
+	if last.head == nil {
+		last.head = new(message.Head)
+	}
+	last.head.CopyFrom(x.Request)
+	last.metadata.CopyFrom(&x.Metadata)
+	last.state.CopyFrom(&x.State)
+}
+
+// Reset clears all snapshots and keeps their memory.
+func (s *Snapshots) Reset() {
+	for i := range s.list {
+		s.list[i].head.Reset()
+		s.list[i].metadata.Reset()
+		s.list[i].state.Reset()
+	}
+	s.list = s.list[:0]
+}
+
+// Clone returns a compact copy for a tunnel, which outlives the pooled memory
+// of its CONNECT request. Save and Reset must not be called on the copy.
+func (s *Snapshots) Clone() Snapshots {
+	list := make([]snapshot, len(s.list))
+	for i := range list {
+		from, to := &s.list[i], &list[i]
+		if i > 0 && sameHead(from.head, s.list[i-1].head) {
+			to.head = list[i-1].head
+		} else {
+			to.head = new(*from.head)
+			to.head.Fields = from.head.Fields.Clone()
+		}
+		to.metadata.CopyFrom(&from.metadata)
+		to.state.CopyFrom(&from.state)
+	}
+	return Snapshots{list}
+}
+
+// IsUpgrade reports whether the client asked to switch protocols, as a WebSocket
+// client does. There must be at least one snapshot.
+func (s *Snapshots) IsUpgrade() bool { return s.list[0].head.Upgrade != "" }
+
+func sameTarget(a, b *message.Head) bool {
+	return a.Method == b.Method && a.Scheme == b.Scheme && a.Authority == b.Authority && a.Path == b.Path
+}
+
+func sameHead(a, b *message.Head) bool {
+	return sameTarget(a, b) && a.Upgrade == b.Upgrade && slices.Equal(a.Fields.All(), b.Fields.All())
+}
+
+// Fixed holds the attributes of a request that no filter changes.
+type Fixed struct {
+	Conn *filter.Conn
+	// Remote and DirectRemote are the DownstreamRemote and DownstreamDirectRemote
+	// fields of the request's [telemetry.Record].
+	Remote, DirectRemote netip.AddrPort
+	// Claimed and IgnorePathParameters are the fields of [filter.Exchange].
+	Claimed              netip.Addr
+	IgnorePathParameters bool
+}
+
+// Request rechecks a request that passed all HTTP filters of plan old. The
+// snapshots must have been saved during that pass.
+func Request(old, current *Plan, s *Snapshots, fixed Fixed) Result {
+	return compare(old, current, func(p filter.Policy, stages int, stale bool) (*filter.Denial, bool) {
+		if stale && !sameTarget(s.list[0].head, s.list[len(s.list)-1].head) {
+			// An old filter rewrote the target, and the new filters might do so too.
+			return nil, false
+		}
+		at := &s.list[stages]
+		return p.Reevaluate(&filter.Exchange{
+			Conn: fixed.Conn, Request: at.head, Metadata: at.metadata, State: at.state,
+			Claimed: fixed.Claimed, IgnorePathParameters: fixed.IgnorePathParameters,
+			Record: &telemetry.Record{
+				Start: time.Now(), DownstreamRemote: fixed.Remote, DownstreamDirectRemote: fixed.DirectRemote,
+			},
+		}, stale)
+	})
+}

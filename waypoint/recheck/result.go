@@ -1,0 +1,64 @@
+package recheck
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// An Action is the outcome of a recheck. A greater value is more severe.
+type Action uint8
+
+const (
+	// Keep means that the push does not affect the request or connection.
+	Keep Action = iota
+	// Drain means that the new configuration might not admit the request or
+	// connection. It may continue for the drain time.
+	Drain
+	// Deny means that a policy denies the request or connection.
+	Deny
+)
+
+// A Result is the outcome of a recheck. The zero value is [Keep].
+type Result struct {
+	Action Action
+	// Denial describes the policy's decision. It is set only for [Deny].
+	Denial *filter.Denial
+}
+
+// Or returns the more severe of two results, or r if they are equally severe.
+func (r Result) Or(other Result) Result {
+	if other.Action > r.Action {
+		return other
+	}
+	return r
+}
+
+// DefaultDrainTime is the default of Istio's ProxyConfig.drainDuration, after
+// which Envoy closes the connections of a replaced filter chain.
+const DefaultDrainTime = 45 * time.Second
+
+// DrainSetting names the setting for the drain time in failure messages.
+const DrainSetting = "drainDuration"
+
+// A Timer closes a request or connection when the drain time is over. The zero
+// value is stopped. It is not safe for concurrent use.
+type Timer struct{ timer *time.Timer }
+
+// Start calls f in its own goroutine after drainTime, or after
+// [DefaultDrainTime] if drainTime is zero. It does nothing if the timer is
+// already started, so later pushes do not extend the drain.
+func (t *Timer) Start(drainTime time.Duration, f func()) {
+	if t.timer == nil {
+		t.timer = time.AfterFunc(cmp.Or(drainTime, DefaultDrainTime), f)
+	}
+}
+
+// Stop cancels the drain, for example because a push reverted the change.
+func (t *Timer) Stop() {
+	if t.timer != nil {
+		t.timer.Stop()
+		t.timer = nil
+	}
+}

@@ -1,0 +1,85 @@
+package tcpproxy
+
+import (
+	"crypto/sha256"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+)
+
+// chainFunc is a [Chains] for a tunnel that no push affects.
+type chainFunc func() *program.Chain
+
+func (f chainFunc) Current() (*program.Chain, recheck.Result) { return f(), recheck.Result{} }
+
+// fixedPolicy is an RBAC filter with a constant decision.
+type fixedPolicy struct{ telemetry.Verdict }
+
+func (p *fixedPolicy) Name() string        { return p.Policy }
+func (p *fixedPolicy) MarksRequests() bool { return false }
+
+func (p *fixedPolicy) Connect(c *filter.Conn) *filter.Denial {
+	c.Authz = telemetry.Authz{Verdict: &p.Verdict}
+	denial, _ := p.Reevaluate(nil, false)
+	return denial
+}
+
+func (p *fixedPolicy) Reevaluate(*filter.Exchange, bool) (*filter.Denial, bool) {
+	if p.Allowed {
+		return nil, true
+	}
+	return &filter.Denial{Details: "denied", CodeDetails: p.Policy, Authz: telemetry.Authz{Verdict: &p.Verdict}}, true
+}
+
+// planOf treats every filter that is not a policy as a guard. A filter's address
+// identifies its configuration.
+func planOf(filters ...filter.Network) *recheck.Plan {
+	plan := new(recheck.Plan)
+	for _, f := range filters {
+		sum := sha256.Sum256(fmt.Appendf(nil, "%p", f))
+		if p, ok := f.(filter.Policy); ok {
+			plan.AddPolicy(recheck.Key(sum[:]), p)
+		} else {
+			plan.AddGuard(recheck.Key(sum[:]))
+		}
+	}
+	return plan
+}
+
+func TestNewGuardDrainsSession(t *testing.T) {
+	newGuard := func(m *mesh) filter.Network {
+		return new(gate(func(*filter.Conn) *filter.Denial {
+			m.t.Error("a filter ran after the push")
+			return nil
+		}))
+	}
+	push := func(m *mesh, filters ...filter.Network) {
+		m.filters(filters...)
+		m.session.Recheck()
+		time.Sleep(30 * time.Second)
+	}
+	for name, run := range map[string]func(m *mesh){
+		"later pushes do not extend the drain": func(m *mesh) {
+			push(m, newGuard(m))
+			m.want("", "", "")
+			push(m, newGuard(m))
+			m.want(reset, reset, "after 45s - configuration_changed, duration_limit drainDuration")
+		},
+		"reverting the change cancels the drain": func(m *mesh) {
+			push(m, newGuard(m))
+			push(m)
+			m.want("", "", "")
+		},
+		"a denial does not wait for the drain": func(m *mesh) {
+			push(m, newGuard(m), verdict("new", false))
+			m.want(reset, reset, "after 0s - denied")
+		},
+	} {
+		t.Run(name, func(t *testing.T) { inMesh(t, func(m *mesh) { m.begin(); run(m) }) })
+	}
+}

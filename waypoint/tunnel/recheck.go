@@ -1,0 +1,214 @@
+package tunnel
+
+import (
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
+	"github.com/gowaypoint/gowaypoint/waypoint/tcpproxy"
+)
+
+// Recheck applies the active configuration to open TCP sessions, in-flight
+// requests and HBONE connections. It runs no filter and calls no service.
+func (s *Server) Recheck() {
+	s.rechecking.Lock()
+	defer s.rechecking.Unlock()
+	for session := range s.sessions.Range {
+		session.(*tcpproxy.Session).Recheck()
+	}
+	s.Exchange.Recheck()
+	for _, p := range s.ports() {
+		if chain := p.Now(); chain != nil {
+			p.drainDeadline(chain)
+		}
+		p.drainRejectedClients()
+	}
+}
+
+// A view is a tunnel's state under one Program. It is immutable.
+type view struct {
+	program *program.Program
+	// portChain serves CONNECT requests, and chain serves the tunnel's
+	// destination. Either is nil if the Program has none.
+	portChain, chain *program.Chain
+	// result applies to everything that is in flight in the tunnel.
+	result recheck.Result
+
+	// The following fields concern new HTTP requests in the tunnel.
+
+	// closed is true if the tunnel accepts no more requests.
+	closed bool
+	// needsAdmission is true if the tunnel must first pass a network filter that
+	// was added or changed.
+	needsAdmission bool
+	// deadline, if not nil, is when the tunnel stops accepting requests because a
+	// guard for CONNECT requests was added or changed.
+	deadline *time.Time
+}
+
+// Current implements [exchange.Chains] and [tcpproxy.Chains].
+func (c *inner) Current() (*program.Chain, recheck.Result) {
+	v := c.currentView()
+	return v.chain, v.result
+}
+
+// Now implements [exchange.Chains].
+func (c *inner) Now() *program.Chain {
+	v := c.currentView()
+	if v.needsAdmission {
+		v = c.admitAgain()
+	}
+	if v.closed || v.deadline != nil && !time.Now().Before(*v.deadline) {
+		return nil
+	}
+	return v.chain
+}
+
+// currentView returns the view for the active Program. It never waits for a
+// service.
+func (c *inner) currentView() *view {
+	if v := c.view.Load(); v != nil && v.program == c.server.InForce.Load() {
+		return v
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	p, last := c.server.InForce.Load(), c.view.Load()
+	if last != nil && last.program == p {
+		return last
+	}
+	v := &c.firstView
+	if last != nil {
+		v = new(view)
+	}
+	v.portChain = c.connect.Chains.Now()
+	if d := p.Dispatches[c.listener]; d != nil && d.Refused == nil {
+		if leaf := d.Lookup(c.authority, c.info.Local); leaf != nil {
+			v.chain = p.Serving(leaf.ForProtocol(c.protocol))
+		}
+	}
+	if last != nil && last.portChain == v.portChain && last.chain == v.chain {
+		*v = *last
+	} else {
+		c.compareLocked(v)
+	}
+	v.program = p
+	c.view.Store(v)
+	return v
+}
+
+// compareLocked fills in v by comparing its chains with the filters that the
+// tunnel has passed.
+func (c *inner) compareLocked(v *view) {
+	if v.portChain == nil || v.portChain.Refused != nil {
+		v.result, v.closed = recheck.Result{Action: recheck.Drain}, true
+		return
+	}
+	network := recheck.Connection(c.connect.NetworkPlan, v.portChain.NetworkPlan, c.connect.Conn)
+	if c.hasNetworkFilters(v) {
+		network = network.Or(recheck.Connection(c.networkPlan, v.chain.NetworkPlan, &c.info))
+	}
+	request := c.connect.Recheck(v.portChain.HTTP)
+	v.result = network.Or(request)
+	v.closed = v.result.Action == recheck.Deny
+	v.needsAdmission = !v.closed && network.Action == recheck.Drain
+	if request.Action == recheck.Drain {
+		v.deadline = new(c.connect.Chains.(*port).drainDeadline(v.portChain))
+	}
+}
+
+// hasNetworkFilters reports whether the tunnel is responsible for the network
+// filters of v.chain. A TCP session rechecks them itself.
+func (c *inner) hasNetworkFilters(v *view) bool {
+	return c.carriesHTTP && v.chain != nil && v.chain.HTTP != nil && v.chain.Refused == nil
+}
+
+// admitAgain runs changed network filters for a new request in an open tunnel,
+// and returns the resulting view. A service that has already allowed the tunnel
+// is not called again.
+//
+// Only new requests wait here. The filters run on copies of the connection,
+// because in-flight requests are still reading the original.
+func (c *inner) admitAgain() *view {
+	c.admitting.Lock()
+	defer c.admitting.Unlock()
+	for {
+		v := c.currentView()
+		if !v.needsAdmission {
+			return v
+		}
+		outer, allowed := admitCopy(c.connect.Conn, c.connect.NetworkPlan, v.portChain)
+		inside := &c.info
+		if allowed && c.hasNetworkFilters(v) {
+			inside, allowed = admitCopy(&c.info, c.networkPlan, v.chain)
+		}
+		next := &view{program: v.program, portChain: v.portChain, chain: v.chain}
+		c.mu.Lock()
+		if allowed {
+			c.connect.Conn, c.connect.NetworkPlan = outer, v.portChain.NetworkPlan
+			if c.hasNetworkFilters(v) {
+				c.info.Answered, c.networkPlan = inside.Answered, v.chain.NetworkPlan
+			}
+			c.compareLocked(next)
+			if !inside.State.Equal(&c.info.State) {
+				// The client must reconnect before HTTP filters see the new state.
+				next.result = next.result.Or(recheck.Result{Action: recheck.Drain})
+			}
+		} else {
+			next.result, next.closed = v.result, true
+		}
+		c.view.Store(next)
+		c.mu.Unlock()
+	}
+}
+
+// admitCopy runs the network filters of chain on a copy of conn, unless they
+// have the same guards as the plan that conn has passed.
+func admitCopy(conn *filter.Conn, passed *recheck.Plan, chain *program.Chain) (_ *filter.Conn, allowed bool) {
+	if recheck.SameStages(passed, chain.NetworkPlan) {
+		return conn, true
+	}
+	own := conn.Clone()
+	own.Begun = true
+	return own, denied(anybody{}, chain, own) == nil
+}
+
+// drainDeadline returns when tunnels stop accepting requests if they were opened
+// before the guards of chain took effect. An idle tunnel is not rechecked until
+// its next request, so the port remembers the time of the change.
+func (p *port) drainDeadline(chain *program.Chain) time.Time {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if chain.Refused == nil && !recheck.SameStages(p.plan, chain.HTTP.Plan) {
+		p.plan, p.planChanged = chain.HTTP.Plan, time.Now()
+	}
+	return p.planChanged.Add(p.server.DrainTime)
+}
+
+// drainRejectedClients drains the HBONE connections whose handshake would fail
+// under the listener's current TLS settings.
+func (p *port) drainRejectedClients() {
+	l := p.now()
+	if l == nil || l.TLS == nil {
+		return
+	}
+	ctx, err := p.server.Contexts.Server(l.TLS.Key, l.TLS.Context)
+	if err != nil || ctx.Ready() != nil {
+		// Without usable settings no client could reconnect, so draining would
+		// only cause an outage. A secret's arrival triggers the next recheck.
+		return
+	}
+	settings := ctx.Settings()
+	for _, c := range p.acceptor.Conns() {
+		client := c.Data.(*client)
+		if client.checked == settings {
+			continue
+		}
+		client.checked = settings
+		if err := ctx.VerifyEstablished(c.TLS, client.opened); err != nil {
+			p.server.Log.Warn("draining an HBONE connection because the listener's TLS settings no longer accept the client",
+				"remote", client.RemoteText, "identity", client.PeerURISAN, "error", err)
+			c.H2().Shutdown(p.server.DrainTime)
+		}
+	}
+}

@@ -1,0 +1,126 @@
+package waypoint_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/xdsclient"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+)
+
+// While one Service waits for a Wasm module, it keeps its previous
+// configuration, and a policy for another port takes effect.
+func TestModuleDelaysOnlyItsService(t *testing.T) {
+	module, err := os.ReadFile("filter/wasm/testdata/plugin.wasm")
+	must(t, err)
+	requested, release := make(chan struct{}, 10), make(chan struct{})
+	modules := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		requested <- struct{}{}
+		<-release
+		_, _ = w.Write(module)
+	}))
+	defer modules.Close()
+	defer close(release)
+	m := sampleMesh(t, withoutPolicy)
+	m.hbonePod(podV1, httpApp(hello("v1")))
+	m.hbonePod(podV2, greeter)
+	m.endpoints(httpCluster, podV1+":5000")
+	m.endpoints(tcpServiceCluster, podV2+":9000")
+	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	_, session, _ := greeted(t, m.client("sleep"), tcpVIP)
+
+	m.pushPlugin(modules.URL, "one")
+	m.editMain(withPlugin)
+	<-requested
+	m.editMain(denyTCP(t))
+	wantReset(t, session)
+	if len(m.server.Program().Warming) != 1 {
+		t.Error("the policy took effect only after the wait for the module")
+	}
+	if status, _ := do(t, m.client("sleep").http(httpVIP), "GET", "http://helloworld/hello", ""); status != 200 {
+		t.Errorf("the warming Service returned %d, want 200", status)
+	}
+}
+
+// A new cluster does not delay the push. Requests for it wait for its endpoints,
+// and do not use those of a deleted cluster with the same name.
+func TestNewClusterDelaysOnlyItsRequests(t *testing.T) {
+	m := sampleMesh(t, withoutPolicy, withoutTimeouts)
+	m.hbonePod(podV1, httpApp(hello("v1")))
+	m.hbonePod(podV2, httpApp(hello("v2")))
+	m.endpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	m.ads.mu.Lock()
+	cluster := m.ads.res[xdsclient.TypeCluster][httpCluster]
+	m.ads.mu.Unlock()
+	m.push(t, func() { m.ads.remove(xdsclient.TypeCluster, httpCluster) })
+	m.ads.silence(httpCluster)
+	m.push(t, func() { m.ads.setRaw(httpCluster, cluster.GetTypeUrl(), cluster.GetValue()) })
+	if c := m.server.Program().Clusters[httpCluster]; c == nil || c.Warm {
+		t.Fatalf("the cluster is %+v, want it active and warming", c)
+	}
+
+	go func() {
+		eventually(t, "a waiting request", func() error {
+			if m.server.ActiveRequests() == 0 {
+				return errNotYet
+			}
+			return nil
+		})
+		m.endpoints(httpCluster, podV2+":5000")
+		m.ads.silence("")
+		m.endpoints(httpCluster, podV2+":5000")
+	}()
+	status, body := do(t, m.client("sleep").http(httpVIP), "GET", "http://helloworld/hello", "")
+	if status != 200 || !strings.Contains(body, "v2") {
+		t.Errorf("got %d %q, want a response from the new endpoint", status, body)
+	}
+}
+
+// istiod never reports that an extension config was deleted. If its name is used
+// again, the chain must wait for the new version instead of running the old one.
+func TestDeletedExtensionIsForgotten(t *testing.T) {
+	withScript := editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		h.HttpFilters = append([]*hcmv3.HttpFilter{{Name: "ext", ConfigType: &hcmv3.HttpFilter_ConfigDiscovery{
+			ConfigDiscovery: &corev3.ExtensionConfigSource{
+				ConfigSource: &corev3.ConfigSource{ConfigSourceSpecifier: &corev3.ConfigSource_Ads{Ads: &corev3.AggregatedConfigSource{}}},
+				TypeUrls:     []string{"type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua"},
+			}}}}, h.HttpFilters...)
+	})
+	m := sampleMesh(t, withoutPolicy, withScript)
+	respond := func(status string) {
+		script := luaScript(`function envoy_on_request(h) h:respond({[":status"] = "` + status + `"}, "") end`)
+		m.ads.set("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: packed(script)})
+	}
+	respond("403")
+	m.hbonePod(podV1, httpApp(hello("v1")))
+	m.endpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	h := m.client("sleep").http(httpVIP)
+	get := func() int { status, _ := do(t, h, "GET", "http://helloworld/hello", ""); return status }
+
+	m.push(t, func() {
+		m.editMain(editHTTP(func(h *hcmv3.HttpConnectionManager) { h.HttpFilters = h.HttpFilters[1:] }))
+	})
+	m.ads.silence("ext")
+	m.push(t, func() { m.editMain(withScript) })
+	if status := get(); status != 200 {
+		t.Errorf("got %d before the new script arrived, want 200", status)
+	}
+	respond("418")
+	m.ads.silence("")
+	respond("418")
+	eventually(t, "the new script", func() error {
+		if get() != 418 {
+			return errNotYet
+		}
+		return nil
+	})
+}
