@@ -52,6 +52,10 @@ type Reason struct {
 
 // String says why a clause did not match.
 func (r Reason) String() string {
+	if r.Attribute == "any" {
+		// istiod generates this clause for a policy without rules.
+		return "the rule can never match"
+	}
 	if r.AnyOf == nil {
 		return r.Attribute + ": expected " + r.Wanted + ", got " + r.Got
 	}

@@ -137,7 +137,7 @@ func TestOtherPaths(t *testing.T) {
 		}
 	}
 	x := compiled(Deny, Policy{"p", []Clause{&Path{Exact("/café")}}, []Clause{Always{}}}).Explain(r)
-	if got := x.Policies[0].Reasons[0].Got; got != `"/caf%C3%A9" or "/café" (not one certain value)` {
+	if got := x.Policies[0].Reasons[0].Got; got != `"/caf%C3%A9" or "/café" (ambiguous)` {
 		t.Error(got)
 	}
 	tcp := *r

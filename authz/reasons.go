@@ -125,7 +125,7 @@ func (e *evaluation) leaf(c Clause, negated bool) []Reason {
 		x.Wanted = "not " + x.Wanted
 	}
 	if e.holds(c, certainly) != e.holds(c, possibly) {
-		x.Got += " (not one certain value)"
+		x.Got += " (ambiguous)"
 	}
 	return []Reason{x}
 }

@@ -191,7 +191,7 @@ var traps = [trapCount]struct{ id, text, fix string }{
 		"Traffic to {1} goes through {0}, which ignores policies with a selector. Only the destination's ztunnel or " +
 			"sidecar enforces this policy, without HTTP attributes, on connections from the waypoint.",
 		"For rules about clients or HTTP, replace the selector with targetRefs to the Service. Use a selector policy " +
-			"only to restrict access to the pods to the waypoint."},
+			"only to make the pods reject connections that bypass the waypoint."},
 	trapNamespaceWide: {"namespace-wide-not-at-waypoint",
 		"Traffic to {1} goes through {0}, which does not enforce namespace-wide or mesh-wide policies. Only the " +
 			"destination's ztunnel or sidecar enforces this policy, without HTTP attributes, on connections from " +
@@ -199,12 +199,14 @@ var traps = [trapCount]struct{ id, text, fix string }{
 		"Write a policy with targetRefs. Target the Services, Gateway {2} (all traffic through that waypoint, for " +
 			"any namespace), or GatewayClass istio-waypoint (from the root namespace)."},
 	trapIPDeny: {"ip-at-waypoint",
-		"The rule matches on the connection's source IP ({0}). An Envoy waypoint compares it with a proxy-internal " +
-			"address, so the rule denies no clients. gowaypoint compares it with the client pod's IP.",
+		"The rule matches on the connection's source IP ({0}). Before Istio 1.30.8 and 1.31.4, an Envoy waypoint " +
+			"compares it with a proxy-internal address, so the rule denies no clients. gowaypoint compares it " +
+			"with the client pod's IP.",
 		"Use principals or namespaces. Unlike an IP address, an identity cannot be taken over by another pod."},
 	trapIPAllow: {"ip-at-waypoint",
-		"The rule matches on the connection's source IP ({0}). An Envoy waypoint compares it with a proxy-internal " +
-			"address, so the rule allows no clients. gowaypoint compares it with the client pod's IP.",
+		"The rule matches on the connection's source IP ({0}). Before Istio 1.30.8 and 1.31.4, an Envoy waypoint " +
+			"compares it with a proxy-internal address, so the rule allows no clients. gowaypoint compares it " +
+			"with the client pod's IP.",
 		"Use principals or namespaces. Unlike an IP address, an identity cannot be taken over by another pod."},
 	trapSpiffe: {"spiffe-prefix",
 		"{0} never matches because principals must be written without the spiffe:// prefix.",
@@ -237,7 +239,7 @@ var traps = [trapCount]struct{ id, text, fix string }{
 		"Clients that bypass the waypoint also bypass policies with targetRefs, and no ALLOW policy protects the " +
 			"pods of {0}. This affects clients that connect to a pod IP, clients with a sidecar, and ingress " +
 			"gateways (unless the Service is labeled istio.io/ingress-use-waypoint: true).",
-		"Add an ALLOW policy with a selector for these pods and principals: [{1}]."},
+		"Add an ALLOW policy that selects these pods and allows only the waypoint, with principals: [{1}]."},
 	trapWaypointUnused: {"waypoint-unused",
 		"No Service or workload uses {0}, so this policy does not protect anything yet.",
 		"Label Services or their namespace with istio.io/use-waypoint: {1}."},

@@ -384,9 +384,9 @@ func (l *linter) addresses(p *policy) {
 			if len(t.Values) == 0 {
 				what = "the exception never applies"
 			}
-			l.report(p, "ip-at-waypoint", field, fmt.Sprintf("an Envoy waypoint compares %s with a proxy-internal "+
-				"address instead of the client's IP (istio/istio#46982), so %s; gowaypoint compares it with the "+
-				"client pod's IP", t.Name, what),
+			l.report(p, "ip-at-waypoint", field, fmt.Sprintf("before Istio 1.30.8 and 1.31.4, an Envoy waypoint "+
+				"compares %s with a proxy-internal address instead of the client's IP (istio/istio#46982), so "+
+				"%s; gowaypoint compares it with the client pod's IP", t.Name, what),
 				"match on identity (principals, namespaces or serviceAccounts); to match on IP addresses, use a "+
 					"policy with a selector, which ztunnel enforces")
 		case alternative.RemoteIP:

@@ -121,8 +121,7 @@ func (l *linter) normal(x at) bool {
 	if ok && normal == literal {
 		return false
 	}
-	x.instead(l, "path-not-normal", fmt.Sprintf("%q never matches because request paths are normalized (%s) before "+
-		"policies are evaluated, %s", x.v, l.set.PathNormalization(), x.consequence()),
+	x.instead(l, "path-not-normal", fmt.Sprintf("%q does not occur in request paths after normalization (%s), %s", x.v, l.set.PathNormalization(), x.consequence()),
 		strings.Replace(x.v, literal, normal, 1)) // with its wildcards
 	return true
 }

@@ -160,7 +160,7 @@ func identity(kind, value string) string {
 
 // Got is what there was. The scheme of an identity is left out, as in policies.
 func Got(name, text string) string {
-	if value, uncertain := strings.CutSuffix(text, " (not one certain value)"); uncertain {
+	if value, uncertain := strings.CutSuffix(text, " (ambiguous)"); uncertain {
 		switch {
 		case value == "unknown":
 			return NotKnown

@@ -128,7 +128,7 @@ func (q *question) askProxy(c *cobra.Command, plan *way.Plan, p *way.Proxy, firs
 		if p.Waypoint != "" {
 			who += ", which sees the waypoint " + p.Waypoint + " as the client"
 		}
-		a.Because = who + ": " + a.Because
+		a.Because = "at " + who + ": " + a.Because
 		if p.Enforcer == istio.ByZtunnel && a.Verdict == "DENY" {
 			a.atZtunnel(p)
 		}

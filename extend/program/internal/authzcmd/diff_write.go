@@ -19,7 +19,8 @@ func (r *diffRun) write(w io.Writer, found []*difference) {
 			fmt.Fprintf(w, "%s, %s\n", strings.Join(d.Targets, " and "), d.Protocol)
 		}
 		for i, c := range d.Changes {
-			fmt.Fprintf(w, "  %s -> %s  %s -> %s: %s\n", c.Before.Word, c.After.Word, c.Before.By, c.After.By, &c.Witness)
+			fmt.Fprintf(w, "  %s -> %s  %s\n", c.Before.Word, c.After.Word, &c.Witness)
+			fmt.Fprintf(w, "    before: %s\n    after:  %s\n", c.Before.By, c.After.By)
 			fmt.Fprintf(w, "    %s\n", d.Commands[i])
 		}
 		for _, e := range d.Edits {
@@ -100,7 +101,7 @@ func (r *diffRun) notCompared(found []*difference) []string {
 		sides     [2]map[string]proto.Message
 	}{
 		{"AuthorizationPolicy", "it is not enforced for any of the compared targets", policies},
-		{"RequestAuthentication", "diff does not compare token validation", tokens},
+		{"RequestAuthentication", "token validation is outside the scope of diff", tokens},
 	} {
 		names := maps.Clone(of.sides[0])
 		maps.Copy(names, of.sides[1])

@@ -259,13 +259,13 @@ func detailsText(details string) string {
 
 func (i *subjectInfo) text() string {
 	if i.Chain != "" {
-		return "filter chain " + i.Chain + ", " + i.Protocol
+		return "filter chain " + i.Chain + " (" + i.Protocol + ")"
 	}
 	s := i.Target
 	if i.Waypoint != "" && i.Target != "Gateway/"+i.Waypoint {
 		s += " at waypoint " + i.Waypoint
 	}
-	return s + ", " + i.Protocol
+	return s + " (" + i.Protocol + ")"
 }
 
 // lines are the request, attribute by attribute.

@@ -48,7 +48,8 @@ func TestOverlays(t *testing.T) {
 		{"chosen by its folder", merged, "check b --variant prod --path /b", exitOK, "ALLOW: policy shop/prod-p"},
 		{"lint looks at it", merged, "lint b", exitDenied, "b/prod/wider.yaml:5: error"},
 		{"a patch in the kustomization", inline, "lint b/prod", exitDenied, "b/prod/kustomization.yaml:4: error"},
-		{"a patch that is added", with(merged, repository("a", "")), "diff a b", exitDenied, "with prod:\nService/shop/cart, HTTP\n  DENIED -> ALLOWED  no ALLOW policy matches -> shop/prod-p rules[0]: GET /b"},
+		{"a patch that is added", with(merged, repository("a", "")), "diff a b", exitDenied, "with prod:\nService/shop/cart, HTTP\n  DENIED -> ALLOWED  GET /b from a client without an identity\n" +
+			"    before: no ALLOW policy matches\n    after:  shop/prod-p rules[0]"},
 		{"… and chosen", with(merged, repository("a", "")), "diff a b --variant prod", exitDenied, "shop/prod-p was changed"},
 		{"one name in two namespaces", map[string]string{
 			"kustomization.yaml": "resources: [a.yaml, b.yaml]\nnamePrefix: x-\n", "a.yaml": policy("web/p", ""), "b.yaml": policy("p", "rules: [{to: [{operation: {paths: [c]}}]}]"),

@@ -63,7 +63,7 @@ func (s *stack) showExamples(out io.Writer, m *manifests.Mesh, in string) {
 		}
 	}
 	line("allowed", allowed)
-	line("refused", asked.find(as, false))
+	line("denied", asked.find(as, false))
 	for _, other := range clients(m) {
 		if e := asked.find(other, true); e != nil && other.Account != allowed.as.Account {
 			e.named = true

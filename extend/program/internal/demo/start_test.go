@@ -84,8 +84,8 @@ func TestManifestsOfACluster(t *testing.T) {
 		files map[string]string
 		want  []string // lines of the greeting
 	}{
-		"the demo's own":                     {nil, []string{"allowed +curl http", "refused +curl -X POST http", "as another service account +curl -H 'x-demo-as: default/admin'"}},
-		"docs/getting-started/kubernetes.md": {started, []string{"service +cart.shop", "allowed +curl http", "refused +curl -X POST"}},
+		"the demo's own":                     {nil, []string{"allowed +curl http", "denied +curl -X POST http", "as another service account +curl -H 'x-demo-as: default/admin'"}},
+		"docs/getting-started/kubernetes.md": {started, []string{"service +cart.shop", "allowed +curl http", "denied +curl -X POST"}},
 		"its Service alone":                  {map[string]string{"shop.yaml": started["shop.yaml"]}, []string{"service +cart.shop"}},
 		"a policy for a Gateway by its name": {map[string]string{"gateway.yaml": `
 apiVersion: security.istio.io/v1
@@ -124,7 +124,7 @@ spec:
 			for _, m := range regexp.MustCompile(`(?m)^ {11}(\w.*?) +curl (.*)$`).FindAllStringSubmatch(out.String(), -1) {
 				requests++
 				want := http.StatusOK
-				if m[1] == "refused" {
+				if m[1] == "denied" {
 					want = http.StatusForbidden
 				}
 				method, path, header := typed(m[2], s.entry.addr())

@@ -59,7 +59,7 @@ func (r *Result) Text() string {
 		b.WriteString(")\n")
 	}
 	same, differ, refused := r.Counts()
-	fmt.Fprintf(&b, "%d services: %d unchanged, %d with differences, %d failing closed\n", same+differ+refused, same, differ, refused)
+	fmt.Fprintf(&b, "services: %d in total, %d unchanged, %d with differences, %d failing closed\n", same+differ+refused, same, differ, refused)
 	return b.String()
 }
 
