@@ -177,7 +177,7 @@ func TestPrograms(t *testing.T) {
 		write(t, dir, "policies/cart.yaml", string(policy))
 	})
 	t.Run("test", func(t *testing.T) {
-		if out := run(t, dir, "go", "test", "-v", "./table"); !strings.Contains(out, "--- PASS: TestPolicies/others_do_not") {
+		if out := run(t, dir, "go", "test", "-v", "./table"); !strings.Contains(out, "--- PASS: TestPolicies/anonymous_clients_cannot") {
 			t.Error(out)
 		}
 	})
