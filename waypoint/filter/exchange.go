@@ -1,6 +1,7 @@
 package filter
 
 import (
+	"cmp"
 	"net/netip"
 	"sync/atomic"
 
@@ -33,9 +34,26 @@ type Exchange struct {
 	// Messages counts the gRPC messages that pass; nil when nobody does. Whoever sets it takes it back in Finish.
 	Messages *Messages
 
-	locals []local
-	reply  Reply
+	locals    []local
+	reply     Reply
+	bodyLimit int // set by SetBodyLimit; 0 if it was not called
 }
+
+// DefaultBodyLimit is Envoy's default for per_connection_buffer_limit_bytes.
+const DefaultBodyLimit = 1 << 20
+
+// BodyLimit returns the size in bytes of the largest request or response body
+// that a filter may buffer. It is the value that an earlier filter passed to
+// SetBodyLimit, or else the listener's per_connection_buffer_limit_bytes, or
+// else DefaultBodyLimit.
+func (x *Exchange) BodyLimit() int {
+	return cmp.Or(x.bodyLimit, x.Conn.BufferLimit, DefaultBodyLimit)
+}
+
+// SetBodyLimit replaces BodyLimit for the rest of the request and for its
+// response, as Envoy's buffer filter does. It must be called on the request's
+// goroutine.
+func (x *Exchange) SetBodyLimit(bytes int) { x.bodyLimit = bytes }
 
 // Messages are the gRPC messages of one request so far. Requests are counted by one goroutine and responses by another.
 type Messages struct {
@@ -61,7 +79,7 @@ func (x *Exchange) Local(owner any) any {
 // Forget takes back what filters have set for the request, which is over.
 func (x *Exchange) Forget() {
 	clear(x.locals)
-	x.locals = x.locals[:0]
+	x.locals, x.bodyLimit = x.locals[:0], 0
 }
 
 // SetLocal keeps value for owner until the request is over. Only Request, Response and Finish may call it, because a request's body

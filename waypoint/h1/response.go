@@ -39,6 +39,7 @@ func parseResponse(b []byte, buf *buffer, h *message.Head, l *Options, q asked) 
 	} else {
 		fr.keepAlive = c.connection.keepAlive && !c.connection.close
 	}
+	h.Chunked = fr.kind == chunked
 	return fr, c.frameResponse(h, &fr, q)
 }
 

@@ -136,12 +136,16 @@ func (b *Budget) Hold(n int64) bool {
 	if b == nil {
 		return true
 	}
-	if b.held.Add(n) > b.limit.Load()/2 {
+	if b.held.Add(n) > b.Capacity() {
 		b.held.Add(-n)
 		return false
 	}
 	return true
 }
+
+// Capacity returns the most that Hold reserves in total, in bytes. It must not
+// be called on a nil Budget.
+func (b *Budget) Capacity() int64 { return b.limit.Load() / 2 }
 
 // Release gives back what Hold has reserved.
 func (b *Budget) Release(n int64) {

@@ -42,6 +42,11 @@ type Head struct {
 	// Connection is that header of an HTTP/1.1 request with Upgrade, for whoever looks at it; else "".
 	Connection string
 
+	// Chunked reports that a response arrived with Transfer-Encoding: chunked.
+	// Extensions can see that, as in Envoy. It has no effect on how the response
+	// is framed downstream.
+	Chunked bool
+
 	// Spelling is how the names of a head that came in HTTP/1.1 are to be written where it is sent on in HTTP/1.1; nil: in lower case.
 	Spelling *header.Spelling
 

@@ -81,6 +81,8 @@ type Dispatch struct {
 	InspectTimeout time.Duration
 	// ContinueOnTimeout: a connection whose inspection timed out goes on as one of an unknown protocol, instead of being closed.
 	ContinueOnTimeout bool
+	// BufferLimit is per_connection_buffer_limit_bytes, or 0 if it is not set.
+	BufferLimit int
 	// Logs get a record for each tunnel that finds no chain (flag NR).
 	Logs    []filter.AccessLog
 	Refused error

@@ -18,6 +18,44 @@ import (
 // maxBody bounds the body of an answer over HTTP: what Envoy buffers by default.
 const maxBody = 1 << 20
 
+// Errors for a response body that the proxy does not buffer.
+var (
+	ErrResponseTooLarge = errors.New("response is too large")
+	ErrNoMemory         = errors.New("not enough memory for the response body")
+)
+
+// BodyLimit restricts the response body that DoLimited buffers.
+type BodyLimit struct {
+	// Bytes is the largest size. A larger body gives ErrResponseTooLarge.
+	Bytes int
+	// Reserve, if not nil, is called before the buffer grows by n bytes. If it
+	// returns false, the call fails with ErrNoMemory.
+	Reserve func(n int) bool
+}
+
+// read reads r to its end.
+func (l BodyLimit) read(r io.Reader) ([]byte, error) {
+	var body []byte
+	for {
+		if len(body) == cap(body) {
+			size := min(max(2*cap(body), 512), l.Bytes+1)
+			if l.Reserve != nil && !l.Reserve(size-cap(body)) {
+				return nil, ErrNoMemory
+			}
+			body = append(make([]byte, 0, size), body...)
+		}
+		n, err := r.Read(body[len(body):cap(body)])
+		switch body = body[:len(body)+n]; {
+		case len(body) > l.Bytes:
+			return body, ErrResponseTooLarge
+		case err == io.EOF:
+			return body, nil
+		case err != nil:
+			return body, err
+		}
+	}
+}
+
 // HTTPService is a compiled http_service: where its requests go.
 type HTTPService struct{ Cluster, Authority, Path string }
 
@@ -39,6 +77,13 @@ func NewHTTPService(c *corev3.HttpService) (*HTTPService, error) {
 // Do sends a request with all of its body to the cluster, and returns the answer with all of its. It returns when there is an answer or ctx
 // ends; an answer that is cut off, or too long, is an error, beside which its head is returned. It may be called from any goroutine.
 func Do(ctx context.Context, clusters *cluster.Manager, name string, q *message.Head, body []byte) (a *message.Head, answer []byte, err error) {
+	return DoLimited(ctx, clusters, name, q, body, BodyLimit{Bytes: maxBody})
+}
+
+// DoLimited is like Do, with the caller's limit on the response body.
+func DoLimited(
+	ctx context.Context, clusters *cluster.Manager, name string, q *message.Head, body []byte, limit BodyLimit,
+) (a *message.Head, answer []byte, err error) {
 	a = &message.Head{}
 	c, err := find(clusters, name)
 	if err != nil {
@@ -49,7 +94,7 @@ func Do(ctx context.Context, clusters *cluster.Manager, name string, q *message.
 		if err != nil {
 			return err
 		}
-		answer, err = post(l.lease.Stream, q, body, a)
+		answer, err = post(l.lease.Stream, q, body, a, limit)
 		l.end(err)
 		return err
 	})
@@ -57,7 +102,7 @@ func Do(ctx context.Context, clusters *cluster.Manager, name string, q *message.
 }
 
 // post sends a request and reads its answer, whose head is a.
-func post(up message.Stream, q *message.Head, body []byte, a *message.Head) ([]byte, error) {
+func post(up message.Stream, q *message.Head, body []byte, a *message.Head, limit BodyLimit) ([]byte, error) {
 	q.Fields.Set(header.ContentLength, strconv.Itoa(len(body)))
 	err := up.WriteHead(q, len(body) == 0)
 	if err == nil && len(body) > 0 {
@@ -76,9 +121,5 @@ func post(up message.Stream, q *message.Head, body []byte, a *message.Head) ([]b
 	if a.Upgrade != "" {
 		return nil, errors.New("unexpected protocol upgrade in the response")
 	}
-	answer, err := io.ReadAll(io.LimitReader(up, maxBody+1))
-	if err == nil && len(answer) > maxBody {
-		err = errors.New("response is too large")
-	}
-	return answer, err
+	return limit.read(up)
 }

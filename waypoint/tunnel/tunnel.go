@@ -107,7 +107,7 @@ func (s *Server) enter(x *filter.Exchange, a *exchange.Admission, to *program.Di
 	c := &inner{server: s, connect: a, listener: to.Name, to: to}
 	in := &c.info
 	in.ID, in.Peer, in.Opened = s.newID(), x.Conn.Peer, x.Record.Start.UnixNano()
-	in.Listener = to.Name
+	in.Listener, in.BufferLimit = to.Name, to.BufferLimit
 	x.Conn.State.Upstream(&x.State, &in.State)
 	if to.OriginalDst { // addresses as the listener filter original_dst restores them
 		in.Local = target(&in.State)

@@ -57,6 +57,7 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	if most == off {
 		return filter.Continue
 	}
+	x.SetBodyLimit(int(most))
 	body, complete, err := x.ReadBody(int(most) + 1) // one byte more tells a body that is too long
 	switch {
 	case err != nil:

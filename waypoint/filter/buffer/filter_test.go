@@ -45,6 +45,9 @@ func TestLimit(t *testing.T) {
 			if r := x.TakeReply(); r.Status != c.status || (action == filter.Stop) != (c.status != 0) {
 				t.Errorf("action %v, reply %+v", action, r)
 			}
+			if c.length != "" && x.BodyLimit() > 10 {
+				t.Errorf("later filters get a body limit of %d, want the buffer filter's", x.BodyLimit())
+			}
 			if got, _ := x.Request.Get("content-length"); got != c.length {
 				t.Errorf("content-length %q, want %q", got, c.length)
 			}

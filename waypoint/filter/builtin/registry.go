@@ -56,6 +56,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/setmetadata"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/stats"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/wasm"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
@@ -83,6 +84,8 @@ type Dependencies struct {
 	Node     string
 	Services *consult.Services
 	Log      *slog.Logger
+	// Budget limits the memory that filters hold; see proxy.Parts.
+	Budget *h2.Budget
 	// Plugins is what Wasm plugins take from the process beyond what is here.
 	Plugins wasm.Options
 	// Compression are the compressor's libraries beside gzip and zstd; see compressor.Options.
@@ -100,7 +103,7 @@ func Registry(d Dependencies) filter.Registry {
 	policy := rbac.Options{Stats: d.Stats, Audit: d.Audit, Decisions: d.Decisions, Denials: d.Denials}
 	parts := proxy.Parts{
 		Stats: d.Stats, Routes: route.Options{Format: d.Format, Node: d.Node}, Clusters: d.Clusters, Services: d.Services,
-		Decisions: d.Decisions, Denials: d.Denials, Log: d.Log,
+		Decisions: d.Decisions, Denials: d.Denials, Budget: d.Budget, Log: d.Log,
 	}
 	peers := peermetadata.Options{Peer: d.Peer, Network: d.Network, Baggage: d.Baggage}
 	return filter.Registry{

@@ -29,6 +29,7 @@ func (v Headers) Lines(yield func(name, value string)) {
 	if h := v.Head; h != nil {
 		for _, p := range [...][2]string{
 			{":authority", h.Authority}, {":path", h.Path}, {":method", h.Method}, {":scheme", h.Scheme}, {":status", v.status()}, {"upgrade", h.Upgrade}, {"connection", h.Connection},
+			{transferEncoding, v.coding()},
 		} {
 			if p[1] != "" {
 				yield(p[0], p[1])
@@ -50,12 +51,25 @@ func (v Headers) status() string {
 	return strconv.Itoa(v.Head.Status)
 }
 
+const transferEncoding = "transfer-encoding"
+
+// coding returns the Transfer-Encoding that a response arrived with, or "".
+func (v Headers) coding() string {
+	if v.Head != nil && v.Head.Chunked {
+		return "chunked"
+	}
+	return ""
+}
+
 // Get returns the value of line i (from 0) among those of a name.
 func (v Headers) Get(name string, i int) (string, bool) {
 	switch {
 	case name == ":status":
 		status := v.status()
 		return status, status != "" && i == 0
+	case name == transferEncoding:
+		coding := v.coding()
+		return coding, coding != "" && i == 0
 	case v.Head != nil:
 		return v.Head.Nth(name, i)
 	case v.Fields != nil:
@@ -69,7 +83,7 @@ func (v Headers) Joined(name string) (string, bool) {
 	switch {
 	case v.Head == nil:
 		return v.Fields.Joined(name)
-	case name == ":status":
+	case name == ":status", name == transferEncoding:
 		return v.Get(name, 0)
 	}
 	return v.Head.Joined(name)
@@ -113,6 +127,9 @@ func (v Headers) Set(name, value string, add bool) Outcome {
 
 // Del removes the lines of a name, unless they frame the message. Pseudo-headers stay.
 func (v Headers) Del(name string) {
+	if name == transferEncoding && v.Head != nil {
+		v.Head.Chunked = false
+	}
 	if !v.frames(name) {
 		v.Fields.DelName(name)
 	}

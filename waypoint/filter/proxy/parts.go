@@ -10,6 +10,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/rbac"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
@@ -24,6 +25,10 @@ type Parts struct {
 	// Decisions and Denials are told what authorization services decide. nil: nobody is.
 	Decisions *metrics.Decisions
 	Denials   *rbac.Denials
+	// Budget accounts for memory that outlives a request, such as the state of a
+	// script. Memory of a single request is reserved with Exchange.Hold, which
+	// draws on the same budget. A nil Budget is unlimited.
+	Budget *h2.Budget
 	// Log gets what scripts log, their mistakes, and what few need to know. nil: silence.
 	Log *slog.Logger
 }
