@@ -53,7 +53,7 @@ func (f *Found) remove(waypoint string) (steps []Step, notes []string, err error
 	g := f.gateway(waypoint)
 	switch {
 	case g == nil && len(steps) == 0:
-		return nil, nil, fmt.Errorf("Gateway %s not found in namespace %s%s", waypoint, f.name(), others(f.waypoints()))
+		return nil, nil, fmt.Errorf("waypoint %s not found in namespace %s%s", waypoint, f.name(), others(f.waypoints()))
 	case g == nil:
 		notes = append(notes, "Gateway "+waypoint+" does not exist, but labels still refer to it")
 	case g.Spec.GatewayClassName != waypointClass:
