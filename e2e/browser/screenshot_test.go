@@ -17,7 +17,7 @@ var screenshot = flag.String("screenshot", "", "file to write the README's scree
 func TestScreenshot(t *testing.T) {
 	d := startDemo(t, "-f", "testdata/shop.yaml")
 	ctx, scriptErrors := browser(t)
-	do(ctx, t, chromedp.EmulateViewport(1200, 1090), colours("light"), chromedp.Navigate(d.admin))
+	do(ctx, t, chromedp.EmulateViewport(1200, 1051), colours("light"), chromedp.Navigate(d.admin))
 	shows(ctx, t, "#tap", "Waiting")
 
 	sendRound := func() {
