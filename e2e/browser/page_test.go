@@ -163,6 +163,8 @@ func TestPage(t *testing.T) {
 	}
 
 	shows(ctx, t, "#services", "helloworld.default")
+	// Center the row first, because the sticky header may cover it.
+	evaluate[bool](ctx, t, `document.querySelector("#services").scrollIntoView({block: "center"}), true`)
 	do(ctx, t, chromedp.Click(`//button[text()="helloworld.default"]`))
 	shows(ctx, t, "#services tr.open", "default/allow-get")
 	shows(ctx, t, "#services tr.open", "healthy")
