@@ -30,6 +30,7 @@ type path struct {
 	next     int             // of recent; the reader's
 	sent     atomic.Int64    // when the last of them was, since the connection began
 	waiting  atomic.Bool     // for its answer
+	quiet    atomic.Bool     // no DATA has arrived since its acknowledgment
 
 	transport atomic.Int64 // what that has said
 	askAgain  atomic.Int64 // since the connection began
@@ -74,22 +75,36 @@ func (c *Conn) roundTrip(now int64) time.Duration {
 	return p.longer(max(c.RTT(), time.Duration(p.transport.Load())))
 }
 
-// measure sends a PING when it is time to. It is called when credit is given for much.
+// measure sends a PING if one is due. It is called when a stream returns credit.
+//
+// gRPC servers for Go, Java and C++ by default close a connection with GOAWAY
+// "too_many_pings" if they receive more than two PINGs without sending DATA or
+// HEADERS in between. Credit is also returned for data that arrived long ago, so
+// a PING is sent only if DATA has followed the acknowledgment of the last one.
 func (c *Conn) measure() {
 	p, now := &c.path, int64(time.Since(c.began))
 	sent := p.sent.Load()
-	if now-sent < int64(measureEvery) || p.waiting.Load() || !p.sent.CompareAndSwap(sent, now) {
+	if now-sent < int64(measureEvery) || p.waiting.Load() || p.quiet.Load() || !p.sent.CompareAndSwap(sent, now) {
 		return
 	}
 	p.waiting.Store(true)
 	c.out.control(maxWindow, func(b []byte) []byte { return appendPing(b, false, measuringPing) })
 }
 
+// dataArrived allows the next PING. See measure.
+func (p *path) dataArrived() {
+	if p.quiet.Load() {
+		p.quiet.Store(false)
+	}
+}
+
 // answered takes the answer to such a PING.
 func (p *path) answered(c *Conn) {
-	if !p.waiting.Swap(false) {
+	if !p.waiting.Load() {
 		return
 	}
+	p.quiet.Store(true) // This comes first, or measure could see neither flag.
+	p.waiting.Store(false)
 	rtt := time.Since(c.began) - time.Duration(p.sent.Load())
 	p.measured(rtt)
 	p.recent[p.next].Store(int64(rtt))

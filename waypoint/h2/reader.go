@@ -283,6 +283,7 @@ func (c *Conn) beginData(h frameHeader, p []byte) (int, error) {
 		}
 	} else {
 		c.controls.give(controlsPerData)
+		c.path.dataArrived()
 	}
 
 	s := c.lookup(h.streamID)

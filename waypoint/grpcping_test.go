@@ -1,0 +1,114 @@
+package waypoint_test
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+)
+
+// watchMessage is the size of each message that a watch server sends.
+const watchMessage = 32 << 10
+
+// A gRPC server with default settings closes connections that get too many
+// PINGs while it is not sending. That happens when it has sent a snapshot and the
+// client is still reading it slowly.
+func TestGRPCServerKeepsConnection(t *testing.T) {
+	t.Parallel()
+	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, s grpc.ServerStream) error {
+		var n wrapperspb.Int64Value
+		err := s.RecvMsg(&n)
+		for i := int64(0); err == nil && i < n.GetValue(); i++ {
+			err = s.SendMsg(wrapperspb.Bytes(make([]byte, watchMessage)))
+		}
+		if err == nil {
+			err = s.RecvMsg(&n)
+		}
+		if err == nil {
+			err = s.SendMsg(&wrapperspb.BytesValue{})
+		}
+		return err
+	}))
+	conns := &oneConn{c: make(chan net.Conn, 8)}
+	go func() { _ = server.Serve(conns) }()
+	checkSlowWatch(t, func(c net.Conn) { conns.c <- c })
+}
+
+// checkSlowWatch reads a long stream slowly, next to another client's idle stream,
+// from a server that is 15 ms away. For each number that it receives, the server
+// must send that many messages.
+func checkSlowWatch(t *testing.T, serve func(net.Conn)) {
+	const messages, readSlowly = 300, 100
+	m := sampleMesh(t, withoutPolicy, withoutTimeouts)
+	m.hbonePod(podV1, func(c net.Conn) { serve(newDistantConn(c, 15*time.Millisecond)) })
+	m.endpoints(grpcCluster, podV1+":6000")
+	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	watch := func(account string, n int64) grpc.ClientStream {
+		c := m.client(account)
+		conn, err := grpc.NewClient("passthrough:///helloworld", grpc.WithTransportCredentials(insecure.NewCredentials()),
+			grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return c.tunnel(grpcVIP) }),
+			grpc.WithInitialWindowSize(1<<20)) // The default of grpc-java.
+		must(t, err)
+		t.Cleanup(func() { _ = conn.Close() })
+		s, err := conn.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, "/hello/Watch")
+		must(t, err)
+		must(t, s.SendMsg(wrapperspb.Int64(n)))
+		return s
+	}
+	idle := watch("other", 1)
+	must(t, idle.RecvMsg(&wrapperspb.BytesValue{}))
+	slow := watch("sleep", messages)
+	for i := range messages {
+		if i >= messages-readSlowly {
+			time.Sleep(50 * time.Millisecond) // The client's pace is the subject of this test.
+		}
+		if err := slow.RecvMsg(&wrapperspb.BytesValue{}); err != nil {
+			t.Fatalf("after %d of %d messages: %v", i, messages, err)
+		}
+	}
+	for name, s := range map[string]grpc.ClientStream{"idle": idle, "slow": slow} {
+		_ = s.SendMsg(wrapperspb.Int64(1)) // RecvMsg returns the error.
+		if err := s.RecvMsg(&wrapperspb.BytesValue{}); err != nil {
+			t.Errorf("the %s stream has ended: %v", name, err)
+		}
+	}
+}
+
+// distantConn delays everything that is written to it.
+type distantConn struct {
+	net.Conn
+	delay time.Duration
+	queue chan func() (more bool)
+}
+
+func newDistantConn(c net.Conn, delay time.Duration) net.Conn {
+	d := &distantConn{c, delay, make(chan func() bool, 4096)}
+	go func() {
+		for more := true; more; {
+			more = (<-d.queue)()
+		}
+	}()
+	return d
+}
+
+func (d *distantConn) Write(p []byte) (int, error) {
+	b, due := bytes.Clone(p), time.Now().Add(d.delay)
+	d.queue <- func() bool {
+		time.Sleep(time.Until(due))
+		_, _ = d.Conn.Write(b)
+		return true
+	}
+	return len(p), nil
+}
+
+func (d *distantConn) Close() error {
+	d.queue <- func() bool { _ = d.Conn.Close(); return false }
+	return nil
+}
