@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/netguard"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
@@ -37,6 +38,8 @@ func (r *Reach) refuses(a netip.Addr) error {
 		what = "a link-local address"
 	case a.IsMulticast():
 		what = "a multicast address"
+	case netguard.IsMetadata(a):
+		what = "a cloud metadata address"
 	case slices.Contains(r.Own, a) || isInterface(a):
 		what = "an address of this node"
 	default:

@@ -6,9 +6,10 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"slices"
 	"syscall"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/netguard"
 )
 
 // forbiddenError is an address that is not dialled.
@@ -18,23 +19,13 @@ func (e *forbiddenError) Error() string {
 	return fmt.Sprintf("fetching modules from %s is not allowed: it is a link-local or cloud metadata address", e.address)
 }
 
-// metadata are addresses of clouds' metadata services that are not link-local: Alibaba's, Azure's, AWS's and Google's.
-var metadata = [...]netip.Addr{
-	netip.MustParseAddr("100.100.100.200"), netip.MustParseAddr("168.63.129.16"), netip.MustParseAddr("fd00:ec2::254"), netip.MustParseAddr("fd20:ce::254"),
-}
-
-func forbidden(a netip.Addr) bool {
-	a = a.Unmap().WithZone("")
-	return slices.Contains(metadata[:], a) || a.IsLinkLocalUnicast() || a.IsLinkLocalMulticast()
-}
-
 // admit refuses what is forbidden. It sees an address after names have been resolved, just before the connection is made.
 func (f *Fetcher) admit(_, address string, _ syscall.RawConn) error {
 	to, err := netip.ParseAddrPort(address)
 	if err != nil {
 		return err
 	}
-	if forbidden(to.Addr()) || to == f.barred {
+	if netguard.IsMetadata(to.Addr()) || to == f.barred {
 		return &forbiddenError{to.Addr()}
 	}
 	return nil
