@@ -62,10 +62,11 @@ type mesh struct {
 	reasons bool         // see Config.LogReasons
 	quiet   bool         // see Config.QuietFailures
 
-	extensions []extend.Extension // see Config.Extensions
-	baggage    string             // what pods answer a CONNECT with
-	life       program.ConnectionLife
-	drainTime  time.Duration // see Config.DrainTime
+	extensions   []extend.Extension // see Config.Extensions
+	baggage      string             // what pods answer a CONNECT with
+	life         program.ConnectionLife
+	drainTime    time.Duration // see Config.DrainTime
+	windowBudget int64         // see Config.WindowBudget
 	// beforeCertificate runs, beside the waypoint, before that gets its certificate; nil: it has one from the start.
 	beforeCertificate func()
 	stop              context.CancelFunc
@@ -113,7 +114,7 @@ func (m *mesh) start(drain waypoint.Drain) {
 			return l, err
 		},
 		Dialer: m,
-		Drain:  drain, DrainTime: m.drainTime,
+		Drain:  drain, DrainTime: m.drainTime, WindowBudget: m.windowBudget,
 		Logger: m.logger, LogReasons: m.reasons, QuietFailures: m.quiet, Life: m.life, Extensions: m.extensions,
 	})
 	must(m.t, err)

@@ -15,6 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/sockbuf"
 )
 
 // Options are what a Manager needs from the rest of the process.
@@ -22,6 +23,9 @@ type Options struct {
 	// WarmTimeout is how long after an EDS cluster is added its requests wait for
 	// the first endpoints. If it is zero, they fail immediately.
 	WarmTimeout time.Duration
+	// SocketBuffers limits the kernel buffers of connections that do not use HBONE.
+	// If it is nil, they are not limited.
+	SocketBuffers *sockbuf.Budget
 	// ClientTLS makes the tls.Config for an upstream context and the names of one connection. It is asked once per connection;
 	// certificates and roots are those in force at that moment.
 	ClientTLS func(*program.ClientTLS, identity.ConnectionOptions) (*tls.Config, error)

@@ -3,6 +3,9 @@ package hbone
 import (
 	"errors"
 	"net"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/sockbuf"
 )
 
 // socket is a TCP connection whose system calls the Go scheduler does not hear of (socket_linux.go).
@@ -17,6 +20,28 @@ import (
 type socket struct {
 	*net.TCPConn
 	in, out transfer
+	// These are nil unless LimitBuffers was called.
+	receiveBuffer, sendBuffer *sockbuf.Buffer
+}
+
+// LimitBuffers makes the kernel buffers of c count against budget. It must be
+// called before c is used. It does nothing unless c is a TCP connection from
+// [FromNetConn].
+func LimitBuffers(c message.Conn, budget *sockbuf.Budget) {
+	s, ok := NetConn(c).(*socket)
+	if !ok {
+		return
+	}
+	if raw, err := s.SyscallConn(); err == nil {
+		s.receiveBuffer, s.sendBuffer = budget.Track(raw, sockbuf.Receive), budget.Track(raw, sockbuf.Send)
+	}
+}
+
+// Close implements net.Conn.
+func (s *socket) Close() error {
+	s.receiveBuffer.Close()
+	s.sendBuffer.Close()
+	return s.TCPConn.Close()
 }
 
 // asSocket returns the socket of a TCP connection; nil: it is none.

@@ -66,6 +66,7 @@ func (s *socket) read(p []byte, step func(uintptr) bool) (int, error) {
 	case t.err != nil:
 		return 0, s.failed("read", t.err)
 	}
+	s.receiveBuffer.Transferred(t.n)
 	return t.n, nil
 }
 
@@ -75,6 +76,7 @@ func (s *socket) Write(p []byte) (int, error) {
 	if t.raw == nil || len(p) == 0 {
 		return s.TCPConn.Write(p)
 	}
+	s.sendBuffer.Transferred(len(p))
 	t.p, t.n, t.err = p, 0, nil
 	err := t.raw.Write(t.step)
 	t.p = nil

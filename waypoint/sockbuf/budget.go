@@ -1,0 +1,184 @@
+// Package sockbuf keeps the kernel's socket buffers within a memory budget.
+//
+// Linux grows a TCP socket's buffers to several megabytes while data moves
+// quickly. If the proxy's other peer then slows down, the buffers stay full, and
+// cgroup v2 charges them to the pod. A [Budget] leaves the kernel's automatic
+// tuning alone while the buffers of all busy sockets fit, so distant peers keep
+// their throughput. When they no longer fit, it shrinks them.
+//
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+package sockbuf
+
+import (
+	"sync"
+	"syscall"
+	"time"
+)
+
+const (
+	// firstCheck is how many bytes a socket transfers before its buffer counts.
+	// Sockets that carry only small messages never cost a system call.
+	firstCheck = 16 << 10
+	// checkEvery is the most bytes between two checks. The kernel at most doubles a
+	// buffer per round trip, so it cannot grow far in that time.
+	checkEvery = 256 << 10
+	// minSize is the smallest buffer. It holds about ten Ethernet segments.
+	minSize = 16 << 10
+	// minSegments raises that on links with large segments. If the window is smaller
+	// than a segment, the sender pauses for 200 ms before each one.
+	minSegments = 4
+	// sweepEvery limits how often idle buffers are looked for, since that takes one
+	// system call per socket.
+	sweepEvery = time.Second
+)
+
+// A Budget limits the total size of the buffers of busy sockets. The total can
+// exceed the limit by 16 KiB or four segments per buffer, whichever is more.
+// A Budget is safe for concurrent use.
+type Budget struct {
+	limit func() int64
+
+	mu    sync.Mutex
+	busy  map[*Buffer]int64 // the size of each buffer that counts
+	total int64
+	swept time.Time
+}
+
+// NewBudget returns a budget of limit() bytes. The limit may change over time.
+func NewBudget(limit func() int64) *Budget {
+	return &Budget{limit: limit, busy: map[*Buffer]int64{}}
+}
+
+// Total returns the total size in bytes of the buffers that count.
+func (b *Budget) Total() int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.total
+}
+
+// A Direction selects the receive buffer or the send buffer of a socket.
+type Direction uint8
+
+// The two directions.
+const (
+	Receive Direction = iota
+	Send
+)
+
+// A Buffer tracks one buffer of a socket. All methods do nothing on a nil Buffer.
+type Buffer struct {
+	budget *Budget
+	kernel kernelBuffer
+
+	// These belong to the goroutine that calls Transferred.
+	untilCheck int
+	fixed      bool // automatic tuning is turned off
+
+	// These are guarded by budget.mu.
+	checked time.Time
+	closed  bool
+}
+
+// kernelBuffer is the kernel's side of a buffer. Errors, such as those of a closed
+// socket, are reported as zero values.
+type kernelBuffer interface {
+	size() int64
+	segmentSize() int64
+	isEmpty() bool
+	// setSize also turns automatic tuning off.
+	setSize(bytes int64)
+	// autotune turns automatic tuning back on, and reports whether that worked.
+	autotune() bool
+}
+
+// Track starts tracking one buffer of a socket. It returns nil if b is nil or the
+// operating system is not Linux.
+func (b *Budget) Track(socket syscall.RawConn, d Direction) *Buffer {
+	kernel := newKernelBuffer(socket, d)
+	if b == nil || kernel == nil {
+		return nil
+	}
+	return &Buffer{budget: b, kernel: kernel, untilCheck: firstCheck}
+}
+
+// Transferred records that n bytes were read or written. Calls for one Buffer must
+// not overlap.
+func (f *Buffer) Transferred(n int) {
+	if f == nil {
+		return
+	}
+	if f.untilCheck -= n; f.untilCheck <= 0 {
+		f.check()
+	}
+}
+
+// check resizes the buffer if the budget requires it or allows it again.
+func (f *Buffer) check() {
+	size := f.kernel.size()
+	allowed, scarce := f.budget.charge(f, size, max(minSize, minSegments*f.kernel.segmentSize()))
+	switch {
+	case scarce && (!f.fixed || allowed != size):
+		f.kernel.setSize(allowed)
+		f.fixed = true
+	case !scarce && f.fixed:
+		if f.fixed = !f.kernel.autotune(); f.fixed {
+			f.kernel.setSize(min(2*size, allowed)) // Linux before 5.14 cannot undo setSize.
+		}
+	}
+	// A small buffer is checked often, so that it recovers when memory is free.
+	f.untilCheck = int(min(max(min(size, allowed)/4, firstCheck), checkEvery))
+}
+
+// charge counts f, whose buffer has the given size. It returns the size that the
+// buffer may have, which is at least floor, and whether that must be enforced.
+func (b *Budget) charge(f *Buffer, size, floor int64) (allowed int64, scarce bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if f.closed {
+		return size, false
+	}
+	now, limit := time.Now(), b.limit()
+	f.checked = now
+	// A buffer can double before its next check, so there must be room for that.
+	if b.total-b.busy[f]+2*size > limit {
+		b.sweepLocked(now)
+	}
+	others := b.total - b.busy[f]
+	b.busy[f] = size
+	allowed, scarce = limit-others, others+2*size > limit
+	if scarce {
+		allowed = max(min(allowed, limit/int64(len(b.busy)))&^(minSize-1), floor)
+		b.busy[f] = allowed
+	}
+	b.total = others + b.busy[f]
+	return allowed, scarce
+}
+
+// sweepLocked stops counting buffers that are idle and empty, such as those of
+// pooled connections. They count again when data moves.
+func (b *Budget) sweepLocked(now time.Time) {
+	if now.Sub(b.swept) < sweepEvery {
+		return
+	}
+	b.swept = now
+	for f, size := range b.busy {
+		if now.Sub(f.checked) >= sweepEvery && f.kernel.isEmpty() {
+			b.total -= size
+			delete(b.busy, f)
+		}
+	}
+}
+
+// Close stops counting the buffer. It may be called at any time, and more than
+// once.
+func (f *Buffer) Close() {
+	if f == nil {
+		return
+	}
+	b := f.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	f.closed = true
+	b.total -= b.busy[f]
+	delete(b.busy, f)
+}

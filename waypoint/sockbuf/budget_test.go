@@ -1,0 +1,87 @@
+package sockbuf
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// fakeBuffer doubles on each transfer up to 4 MiB, as automatic tuning does.
+type fakeBuffer struct {
+	bytes        int64
+	fixed, empty bool
+}
+
+func (k *fakeBuffer) size() int64         { return k.bytes }
+func (k *fakeBuffer) segmentSize() int64  { return 1448 }
+func (k *fakeBuffer) isEmpty() bool       { return k.empty }
+func (k *fakeBuffer) setSize(bytes int64) { k.bytes, k.fixed = bytes, true }
+func (k *fakeBuffer) autotune() bool      { k.fixed = false; return true }
+
+func (k *fakeBuffer) transfer(f *Buffer) {
+	for range 10 {
+		if f.Transferred(checkEvery); !k.fixed {
+			k.bytes = min(2*k.bytes, 4<<20)
+		}
+	}
+}
+
+func newDownload(b *Budget) (*Buffer, *fakeBuffer) {
+	k := &fakeBuffer{bytes: 128 << 10}
+	f := &Buffer{budget: b, kernel: k, untilCheck: firstCheck}
+	k.transfer(f)
+	return f, k
+}
+
+const testLimit = 16 << 20
+
+func newTestBudget() *Budget { return NewBudget(func() int64 { return testLimit }) }
+
+func TestFewSocketsKeepAutomaticTuning(t *testing.T) {
+	b := newTestBudget()
+	for i := range 3 {
+		if _, k := newDownload(b); k.fixed || k.bytes != 4<<20 {
+			t.Errorf("download %d has the buffer %+v, want 4 MiB with automatic tuning", i, k)
+		}
+	}
+}
+
+func TestManySocketsStayWithinBudgetAndRecover(t *testing.T) {
+	const downloads = 600
+	b := newTestBudget()
+	var buffers []*Buffer
+	var total int64
+	for range downloads {
+		f, k := newDownload(b)
+		buffers, total = append(buffers, f), total+k.bytes
+	}
+	if most := int64(testLimit + downloads*minSize); total > most {
+		t.Errorf("the buffers have %d bytes, want at most %d", total, most)
+	}
+	last, k := newDownload(b)
+	for _, f := range buffers {
+		f.Close()
+	}
+	if k.transfer(last); k.fixed || k.bytes != 4<<20 {
+		t.Errorf("the remaining buffer is %+v, want 4 MiB with automatic tuning", k)
+	}
+	last.Close()
+	if last.Transferred(checkEvery); b.Total() != 0 {
+		t.Errorf("%d bytes are counted after all sockets were closed", b.Total())
+	}
+}
+
+// Pooled connections keep their large buffers, but these hold no memory.
+func TestIdleSocketsDoNotSlowNewOnes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b := newTestBudget()
+		for range 100 {
+			_, k := newDownload(b)
+			k.empty = true
+		}
+		time.Sleep(sweepEvery)
+		if _, k := newDownload(b); k.fixed {
+			t.Errorf("the new download has the buffer %+v, want automatic tuning", k)
+		}
+	})
+}

@@ -1,0 +1,85 @@
+package waypoint_test
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint"
+)
+
+// queuedFrom returns the unread bytes in all sockets whose peer has the port.
+func queuedFrom(t *testing.T, port int) (total int64) {
+	table, err := os.ReadFile("/proc/net/tcp")
+	must(t, err)
+	for line := range strings.Lines(string(table)) {
+		fields := strings.Fields(line)
+		if _, unread, _ := strings.Cut(fields[4], ":"); strings.HasSuffix(fields[2], fmt.Sprintf(":%04X", port)) {
+			n, err := strconv.ParseInt(unread, 16, 64)
+			must(t, err)
+			total += n
+		}
+	}
+	return total
+}
+
+// Clients start downloads from an endpoint outside the mesh, and stop reading.
+// The data that the kernel holds for them counts against the pod's memory limit.
+func TestStalledDownloadsKeepSocketBuffersSmall(t *testing.T) {
+	const downloads, budget = 60, 16 << 20
+	m := sampleMesh(t, withoutPolicy, withoutTimeouts)
+	m.windowBudget = budget
+	// Use the segment size of Ethernet instead of loopback's 64 KiB.
+	ethernet := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
+		return c.Control(func(fd uintptr) {
+			must(t, syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, 1460))
+		})
+	}}
+	l, err := ethernet.Listen(t.Context(), "tcp", "127.0.0.1:0")
+	must(t, err)
+	stalled, chunk := make(chan struct{}, downloads), make([]byte, 64<<10)
+	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		// A write that times out shows that the buffers on the way are full. If a
+		// pause makes it time out early, the test measures less and still passes.
+		for err := error(nil); err == nil; _, err = w.Write(chunk) {
+			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(2 * time.Second))
+		}
+		stalled <- struct{}{}
+	})}
+	go func() { _ = server.Serve(l) }()
+	t.Cleanup(func() { _ = server.Close() })
+	m.route("10.244.0.50:5000", l.Addr().String())
+	m.ads.set(httpCluster, mustCLA(httpCluster, "10.244.0.50", 5000))
+	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	var clients sync.WaitGroup
+	for range downloads {
+		tunnel, err := m.client("sleep").tunnel(httpVIP)
+		must(t, err)
+		must(t, tunnel.SetDeadline(time.Now().Add(time.Minute)))
+		clients.Go(func() {
+			_, _ = io.WriteString(tunnel, "GET /hello HTTP/1.1\r\nhost: helloworld\r\n\r\n")
+			if _, err := io.CopyN(io.Discard, tunnel, 2<<20); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	if clients.Wait(); t.Failed() {
+		return
+	}
+	for range downloads {
+		<-stalled
+	}
+	// A socket that was just shrunk can still hold its initial 64 KiB window.
+	queued, most := queuedFrom(t, l.Addr().(*net.TCPAddr).Port), int64(budget/2+downloads*64<<10)
+	if t.Logf("%d KiB are queued", queued>>10); queued == 0 || queued > most {
+		t.Errorf("%d bytes are queued in the kernel, want between 1 and %d", queued, most)
+	}
+}
