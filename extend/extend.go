@@ -19,8 +19,9 @@
 //
 // [Middleware] takes what is written for net/http. [Filter] is cheaper, and sees heads only. Both know the client: see [Of].
 //
-// When the configuration of a Service changes, its requests under way are shown to its filters once more, without their bodies, so that a new refusal ends them.
-// Nothing is sent on then, and no answer comes.
+// A filter sees each request exactly once. When a filter is added or its
+// configuration changes, the Service's in-flight requests may continue for the
+// drain time, 45 seconds by default, and are then reset.
 package extend
 
 import (

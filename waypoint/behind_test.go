@@ -65,7 +65,7 @@ func TestMistakesAreTold(t *testing.T) {
 		h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "my.processor", &extprocv3.ExternalProcessor{})}, h.HttpFilters...)
 	}))
 	m.nextProgram(t, before)
-	m.nacked(t, "main_internal", httpChain, "my.processor", "requests for it are refused")
+	m.nacked(t, "main_internal", httpChain, "my.processor", "it fails closed")
 	get("/hello", 500)
 	if line := m.metric(`waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` + httpChain + `",serves="nobody"}`); line == "" {
 		t.Error("no metric tells")

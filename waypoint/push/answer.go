@@ -32,9 +32,9 @@ func (u *Updater) Behind(typeURL string) (out []xdsclient.Rejection) {
 		if x.TypeURL != typeURL || !x.LastGood && !x.News {
 			continue
 		}
-		why := x.Reason + " (requests for it are refused)"
+		why := x.Reason + " (it fails closed)"
 		if x.LastGood {
-			why = x.Reason + " (the last good version stays in force)"
+			why = x.Reason + " (the last valid version stays active)"
 		}
 		key := reason{x.Name, x.Reason}
 		switch parts[key]++; {
@@ -98,9 +98,9 @@ func whoAsks(b *config.Behind) string {
 	case !ok:
 		return ""
 	case b.TypeURL == xdsclient.TypeCluster:
-		return "the DestinationRule for " + host + ", or an EnvoyFilter for its cluster"
+		return "Check the DestinationRule for " + host + " and any EnvoyFilter that patches its cluster."
 	}
-	return "the EnvoyFilter, WasmPlugin, TrafficExtension, VirtualService or HTTPRoute for " + host + " that has changed last"
+	return "Check the most recently changed EnvoyFilter, WasmPlugin, TrafficExtension, VirtualService or HTTPRoute for " + host + "."
 }
 
 // serving returns the faults of the Program in force. While a newer one waits, they are what they were when somebody asked last: within a second, for the log asks.

@@ -141,7 +141,7 @@ func (u *Updater) applySecrets(up *xdsclient.Update) []xdsclient.Rejection {
 			if sec, ok := m.(*tlsv3.Secret); ok {
 				err = u.Secrets.SetXDS(r.Name, r.Version, sec)
 			} else {
-				err = fmt.Errorf("is a %T and not a Secret", m)
+				err = fmt.Errorf("expected a Secret, got %T", m)
 			}
 		}
 		if err != nil {

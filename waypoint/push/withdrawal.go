@@ -33,7 +33,7 @@ type withdrawal struct {
 // withdrawn tells what istiod has taken away altogether.
 func withdrawn(inForce, next *program.Program) (config.Behind, bool) {
 	all := func(what, url string) (config.Behind, bool) {
-		return config.Behind{Resource: "every " + what, Reason: "istiod has taken every " + what + " away", LastGood: true, TypeURL: url}, true
+		return config.Behind{Resource: "every " + what, Reason: "istiod removed every " + what, LastGood: true, TypeURL: url}, true
 	}
 	switch {
 	case len(inForce.Listeners) > 0 && len(next.Listeners) == 0:
@@ -57,7 +57,7 @@ func (w *withdrawal) hold(inForce, next *program.Program, stream uint64) time.Du
 	case !began:
 		w.until, w.stream, w.confirmed = time.Now().Add(w.wait), stream, false
 	case w.confirmed || !time.Now().Before(w.until):
-		w.log.Error("an empty configuration takes force: nobody is served any more", "why", what.Reason, "confirmed", w.confirmed)
+		w.log.Error("applied an empty configuration; no traffic is being served", "why", what.Reason, "confirmed", w.confirmed)
 		w.held = config.Behind{}
 		return 0
 	}
@@ -85,6 +85,6 @@ func (w *withdrawal) behind() []config.Behind {
 		return nil
 	}
 	held := w.held
-	held.Reason = fmt.Sprintf("%s; it takes force at %s, or when istiod says so again after a reconnect", held.Reason, w.until.Format(time.RFC3339))
+	held.Reason = fmt.Sprintf("%s; the proxy will apply this change at %s, or earlier if istiod sends it again after a reconnect", held.Reason, w.until.Format(time.RFC3339))
 	return []config.Behind{held}
 }

@@ -44,11 +44,11 @@ func (p *port) tls() (*tls.Config, error) {
 	l := p.now()
 	switch {
 	case l == nil:
-		return nil, fmt.Errorf("no listener has the address %s any more", p.addr)
+		return nil, fmt.Errorf("the listener for address %s was removed", p.addr)
 	case l.Refused != nil:
 		return nil, fmt.Errorf("listener %q: %w", l.Name, l.Refused)
 	case l.TLS == nil:
-		return nil, fmt.Errorf("listener %q has no TLS context: plaintext tunnels have no identity", l.Name)
+		return nil, fmt.Errorf("listener %q has no TLS context, but HBONE requires mTLS to identify clients", l.Name)
 	}
 	contexts := p.server.Contexts
 	ctx, err := contexts.Server(l.TLS.Key, l.TLS.Context)
@@ -56,7 +56,7 @@ func (p *port) tls() (*tls.Config, error) {
 		return nil, fmt.Errorf("listener %q: %w", l.Name, err)
 	}
 	if err := contexts.Await(ctx); err != nil {
-		return nil, fmt.Errorf("listener %q waits for its secrets: %w", l.Name, err)
+		return nil, fmt.Errorf("listener %q is waiting for its certificates: %w", l.Name, err)
 	}
 	return ctx.Config(), nil
 }

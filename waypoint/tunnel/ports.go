@@ -60,7 +60,7 @@ func (s *Server) Bind(prog *program.Program) error {
 	for a, l := range wanted {
 		if s.bound[a] == nil && s.canServe(l) {
 			if err := s.open(a); err != nil {
-				failed = fmt.Errorf("listener %q: address %s cannot be bound: %w", l.Name, a, err)
+				failed = fmt.Errorf("listener %q: failed to listen on %s: %w", l.Name, a, err)
 				continue
 			}
 		}
@@ -92,7 +92,7 @@ func (s *Server) open(a netip.AddrPort) error {
 	s.Log.Info("listening", "address", l.Addr().String())
 	go func() {
 		if err := p.acceptor.Serve(context.Background(), l); err != nil {
-			s.Log.Error("listening ended", "address", a.String(), "error", err)
+			s.Log.Error("stopped accepting connections", "address", a.String(), "error", err)
 		}
 	}()
 	return nil

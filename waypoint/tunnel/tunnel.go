@@ -324,7 +324,7 @@ func (s *Server) serveCodec(c *inner, codec hcmv3.HttpConnectionManager_CodecTyp
 	c.conn = exchange.Connection{Conn: t, Info: &c.info, Chain: c, Prefix: prefix, HTTP2: isH2, H2: &s.H2}
 	err := s.Exchange.ServeConn(&c.conn)
 	if err != nil && !errors.Is(err, exchange.ErrParked) && s.Log.Enabled(context.Background(), slog.LevelDebug) {
-		s.Log.Debug("connection in a tunnel ended", "local", c.info.Local.String(), "remote", c.info.Remote.String(), "error", err)
+		s.Log.Debug("tunneled connection closed with an error", "local", c.info.Local.String(), "remote", c.info.Remote.String(), "error", err)
 	}
 }
 
