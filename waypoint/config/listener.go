@@ -219,6 +219,7 @@ func (c *listenerCompiler) dispatch(l *listenerv3.Listener, logs []filter.Access
 		Name:              l.GetName(),
 		InspectTimeout:    setting.Duration(l.GetListenerFiltersTimeout(), defaultInspectTimeout),
 		ContinueOnTimeout: l.GetContinueOnListenerFiltersTimeout(),
+		BufferLimit:       int(l.GetPerConnectionBufferLimitBytes().GetValue()),
 		Logs:              logs,
 	}
 	var errs []error

@@ -43,7 +43,9 @@ func (d *decoder) upstreamHTTP(c *clusterv3.Cluster, out *program.Cluster) (note
 		out.Heads.Case = d.headerCase(h1)
 		upstreamCommon(out, common)
 		out.MaxRequests = setting.Or(maxReq, out.MaxRequests)
-		if c.GetClusterType() != nil { // names that clients choose are verified unless somebody says otherwise
+		if names := c.GetUpstreamHttpProtocolOptions(); names != nil {
+			upstreamNames(out, names)
+		} else if c.GetClusterType() != nil { // names that clients choose are verified unless somebody says otherwise
 			out.AutoSNI, out.AutoSANValidation = true, true
 		}
 		return notes, nil
@@ -62,9 +64,10 @@ func (d *decoder) upstreamHTTP(c *clusterv3.Cluster, out *program.Cluster) (note
 			notes = append(notes, "outlier_detection.error_matcher: only a list of status codes is supported; treating 5xx responses as errors")
 		}
 	}
-	names := o.GetUpstreamHttpProtocolOptions()
-	out.AutoSNI, out.AutoSANValidation = names.GetAutoSni(), names.GetAutoSanValidation()
-	out.SNIHeader = strings.ToLower(names.GetOverrideAutoSniHeader())
+	upstreamNames(out, o.GetUpstreamHttpProtocolOptions())
+	if c.GetUpstreamHttpProtocolOptions() != nil {
+		notes = append(notes, "upstream_http_protocol_options: ignored, as in Envoy, because typed_extension_protocol_options is set")
+	}
 	switch p := o.GetUpstreamProtocolOptions().(type) {
 	case *upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_:
 		switch e := p.ExplicitHttpConfig.GetProtocolConfig().(type) {
@@ -103,6 +106,13 @@ func errorStatuses(m *matcherv3.MatchPredicate) (out []int) {
 		out = append(out, status)
 	}
 	return out
+}
+
+// upstreamNames applies the options that derive the SNI and the expected
+// certificate name from each request.
+func upstreamNames(out *program.Cluster, o *corev3.UpstreamHttpProtocolOptions) {
+	out.AutoSNI, out.AutoSANValidation = o.GetAutoSni(), o.GetAutoSanValidation()
+	out.SNIHeader = strings.ToLower(o.GetOverrideAutoSniHeader())
 }
 
 func upstreamCommon(out *program.Cluster, o *corev3.HttpProtocolOptions) {

@@ -1,7 +1,6 @@
 package exchange
 
 import (
-	"errors"
 	"io"
 	"math"
 
@@ -135,7 +134,7 @@ func (p *passage) catchUp() error {
 const firstAhead = 4 << 10
 
 // errNoRoom: all exchanges together hold as much of bodies as there may be.
-var errNoRoom = errors.New("not enough memory to buffer the body")
+var errNoRoom = filter.ErrNoMemory
 
 // readAhead reads from a stream until so many bytes are kept, or all. came is told what each Read has given, before filters change it.
 func (p *passage) readAhead(from source, limit int, budget *h2.Budget, came func(n int, err error)) error {

@@ -2,6 +2,7 @@ package filter
 
 import (
 	"cmp"
+	"errors"
 	"net/netip"
 	"sync/atomic"
 
@@ -38,6 +39,9 @@ type Exchange struct {
 	reply     Reply
 	bodyLimit int // set by SetBodyLimit; 0 if it was not called
 }
+
+// ErrNoMemory is the error of ReadBody when the memory budget is exhausted.
+var ErrNoMemory = errors.New("not enough memory to buffer the body")
 
 // DefaultBodyLimit is Envoy's default for per_connection_buffer_limit_bytes.
 const DefaultBodyLimit = 1 << 20

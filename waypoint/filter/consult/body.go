@@ -1,6 +1,7 @@
 package consult
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 
@@ -20,6 +21,8 @@ func WholeBody(x *filter.Exchange, reader string) ([]byte, filter.Action) {
 	limit := x.BodyLimit()
 	body, complete, err := x.ReadBody(limit + 1)
 	switch {
+	case errors.Is(err, filter.ErrNoMemory) && x.Response != nil: // For a request, the exchange replies.
+		return nil, x.Reply(NoMemory(err.Error()))
 	case err != nil:
 		return nil, filter.Abandon
 	case !complete || len(body) > limit:

@@ -39,3 +39,11 @@ func TestWholeBodyFollowsConfiguredLimit(t *testing.T) {
 		})
 	}
 }
+
+func TestWholeResponseBodyWithoutMemory(t *testing.T) {
+	x := filtertest.New("GET", "/")
+	x.Response, filtertest.LifeOf(x).Unreadable = &message.Head{Status: 200}, filter.ErrNoMemory
+	if _, action := consult.WholeBody(x, "a test"); action != filter.Stop || x.TakeReply().Status != 503 {
+		t.Errorf("action %v, want a 503 reply", action)
+	}
+}
