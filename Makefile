@@ -30,7 +30,7 @@ GOLANGCI_VERSION := v2.15.0
 VERSION ?= 0.1.0
 LDFLAGS := -s -w -X github.com/gowaypoint/gowaypoint/extend/program.version=$(VERSION)
 
-.PHONY: env build demo test race e2e fuzz mutants differential lint outdated image release lab soak conformance gateway-api istio-tests record bench bench-full bench-short bench-authz screenshot clean
+.PHONY: env build demo test race e2e fuzz mutants differential luajit lint outdated image release lab soak conformance gateway-api istio-tests record bench bench-full bench-short bench-authz screenshot clean
 
 env: ## what builds have in common, for a shell: eval "$(make -s env)"
 	@printf 'export %s=%q\n' GOTOOLCHAIN '$(GOTOOLCHAIN)' CGO_ENABLED '$(CGO_ENABLED)' GOFLAGS "$$GOFLAGS"
@@ -97,6 +97,12 @@ SEED ?= 1
 differential: ## a million generated policies and requests through authz and a real Envoy; SEED=n for others, PAIRS=n for fewer
 	cd e2e && go test -tags $(TAG),envoy -count=1 -v -timeout 2h ./differential -pairs $(PAIRS) -seed $(SEED)
 
+PROGRAMS ?= 1000
+
+luajit: ## compares generated Lua programs with LuaJIT, which it installs if run as root; PROGRAMS=n for more, SEED=n for others
+	command -v luajit || { apt-get update -q && apt-get install -qy --no-install-recommends luajit; }
+	go test -tags $(TAG),luajit -count=1 -timeout 2h -run SameAsLuaJIT ./waypoint/filter/lua/vm -programs $(PROGRAMS) -seed $(SEED)
+
 mutants: ## plants faults in the code, and tells those that no test notices; SEED=n for others; ARGS=-alone takes minutes
 	@# A fault may make a test take all the memory that there is: hence the limit, in KiB.
 	cd e2e/mutants && ulimit -v 12000000 && CGO_ENABLED=0 go run . -seed $(SEED) $(ARGS)
@@ -150,6 +156,7 @@ bench-authz: ## the policy library beside a real Envoy, cedar-go and OPA: writes
 
 # Each module, with the build tags of what only the lab, a real Envoy or a Zipkin server runs.
 MODULES ?= . e2e e2e/mutants e2e/gatewayapi e2e/bench/authz e2e/browser release
+TAGS_. := --build-tags $(TAG),luajit
 TAGS_e2e := --build-tags $(TAG),lab,envoy,zipkin
 TAGS_e2e/gatewayapi := --build-tags $(TAG),lab
 TAGS_e2e/bench/authz := --build-tags $(TAG),envoy

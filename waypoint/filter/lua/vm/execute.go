@@ -1,0 +1,268 @@
+package vm
+
+import "math"
+
+// execute runs Lua functions until only floor frames are left or the thread
+// yields.
+func (t *Thread) execute(floor int) {
+	for len(t.frames) > floor && t.status == running {
+		t.executeFrame(&t.frames[len(t.frames)-1])
+	}
+}
+
+// executeFrame runs instructions of the top frame. It returns after any
+// instruction that may have changed the frames or moved the stack. Such an
+// instruction handles only its common case here, and the rest in operators.go.
+func (t *Thread) executeFrame(f *frame) {
+	s, fn, base := t.State, f.fn, int(f.base)
+	code, constants, r := fn.proto.code, fn.proto.constants, t.stack[base:]
+	rk := func(x int32) Value {
+		if x >= 0 {
+			return r[x]
+		}
+		return constants[^x]
+	}
+	for {
+		in := &code[f.pc]
+		f.pc++
+		if s.steps--; s.steps < 0 {
+			Abort(ErrSteps)
+		}
+		a := int(in.a)
+		switch in.op {
+		case opMove:
+			r[a] = rk(in.b)
+		case opNil:
+			clear(r[a : a+int(in.b)])
+		case opNewCell:
+			s.alloc(cellSize)
+			s.steps -= 4
+			r[a] = (&cell{v: r[a]}).value()
+		case opGetCell:
+			r[a] = r[in.b].cell().v
+		case opSetCell:
+			r[a].cell().v = rk(in.b)
+		case opGetUpvalue:
+			r[a] = fn.upvalues[in.b].v
+		case opSetUpvalue:
+			fn.upvalues[a].v = rk(in.b)
+		case opGetGlobal:
+			if !t.get(fn.env.Value(), rk(in.b), base+a) {
+				return
+			}
+		case opSetGlobal:
+			if !t.set(fn.env.Value(), rk(in.b), rk(in.c)) {
+				return
+			}
+		case opGet:
+			object, key := rk(in.b), rk(in.c)
+			if table := object.Table(); table != nil && table.meta == nil {
+				if i, ok := arrayIndex(key, len(table.array)); ok {
+					r[a] = table.array[i]
+					continue
+				}
+			}
+			if !t.get(object, key, base+a) {
+				return
+			}
+		case opSet:
+			key, v := rk(in.b), rk(in.c)
+			if table := r[a].Table(); table != nil && table.meta == nil && !v.IsNil() {
+				if i, ok := arrayIndex(key, len(table.array)); ok {
+					table.array[i] = v
+					continue
+				}
+			}
+			if !t.set(r[a], key, v) {
+				return
+			}
+		case opMethod:
+			object := rk(in.b)
+			r[a+1] = object
+			if !t.get(object, rk(in.c), base+a) {
+				return
+			}
+		case opNewTable:
+			s.steps -= 10
+			r[a] = s.NewTable(int(in.b), int(in.c)).Value()
+		case opSetItem:
+			s.setItem(r[a].Table(), int(in.b), rk(in.c))
+		case opSetItems:
+			s.setItems(r[a].Table(), int(in.b), t.stack[base+a+1:t.top])
+		case opAdd, opSub, opMul, opDiv, opMod, opPow, opNegate:
+			x, y := rk(in.b), rk(in.c)
+			switch {
+			case !x.isNumber() || !y.isNumber():
+				t.arithmetic(in.op, x, y, base+a)
+				return
+			case in.op == opAdd:
+				r[a] = Number(x.float() + y.float())
+			default:
+				r[a] = Number(calculate(in.op, x.float(), y.float()))
+			}
+		case opNot:
+			r[a] = Bool(!rk(in.b).Truthy())
+		case opLen:
+			if !t.length(rk(in.b), base+a) {
+				return
+			}
+		case opConcat:
+			last := base + int(in.b)
+			if f.concatLast != 0 {
+				last, f.concatLast = int(f.concatLast), 0
+			}
+			if !t.concat(base+a, last) {
+				return
+			}
+		case opEqual, opLess, opLessEqual:
+			x, y := rk(in.b), rk(in.c)
+			var result, done bool
+			switch {
+			case !x.isNumber() || !y.isNumber():
+				if result, done = t.compare(in.op, x, y, a == 1); !done {
+					return
+				}
+			case in.op == opEqual:
+				result = x.float() == y.float()
+			case in.op == opLess:
+				result = x.float() < y.float()
+			default:
+				result = x.float() <= y.float()
+			}
+			if result == (a == 1) {
+				f.pc = code[f.pc].c
+			} else {
+				f.pc++
+			}
+		case opJump:
+			f.pc = in.c
+		case opJumpIfTrue:
+			if rk(in.b).Truthy() {
+				f.pc = in.c
+			}
+		case opJumpIfFalse:
+			if !rk(in.b).Truthy() {
+				f.pc = in.c
+			}
+		case opCall:
+			t.enter(base+a, t.count(in.b, base+a+1), destination{at: int32(base + a), want: in.c})
+			return
+		case opTailCall:
+			t.tailCall(f, base+a, t.count(in.b, base+a+1))
+			return
+		case opReturn:
+			t.leave(base+a, t.count(in.b, base+a))
+			return
+		case opForPrepare:
+			t.checkLoop(r[a : a+3])
+			if r[a+3] = r[a]; !loopContinues(r[a].float(), r[a+1].float(), r[a+2]) {
+				f.pc = in.c
+			}
+		case opForLoop:
+			if i := r[a].float() + r[a+2].float(); loopContinues(i, r[a+1].float(), r[a+2]) {
+				r[a], r[a+3], f.pc = Number(i), Number(i), in.c
+			}
+		case opIterate:
+			r[a+3], r[a+4], r[a+5] = r[a], r[a+1], r[a+2]
+			t.enter(base+a+3, 2, destination{at: int32(base + a + 3), want: in.b})
+			return
+		case opIterateLoop:
+			if !r[a+3].IsNil() {
+				r[a+2], f.pc = r[a+3], in.c
+			}
+		case opClosure:
+			r[a] = s.closure(fn, fn.proto.children[in.b], r)
+		case opVarargs:
+			t.copyVarargs(f, base+a, int(in.b))
+			return
+		}
+	}
+}
+
+// count resolves the count of an instruction for values that start at first.
+func (t *Thread) count(n int32, first int) int {
+	if n == allResults {
+		return t.top - first
+	}
+	return int(n)
+}
+
+func calculate(op opcode, x, y float64) float64 {
+	switch op {
+	case opAdd:
+		return x + y
+	case opSub:
+		return x - y
+	case opMul:
+		return x * y
+	case opDiv:
+		return x / y
+	case opMod:
+		return modulo(x, y)
+	case opPow:
+		return math.Pow(x, y)
+	}
+	return -x
+}
+
+func loopContinues(i, limit float64, step Value) bool {
+	if math.Signbit(step.float()) {
+		return i >= limit
+	}
+	return i <= limit
+}
+
+// checkLoop converts the three control values of a for loop to numbers.
+func (t *Thread) checkLoop(control []Value) {
+	for i, v := range control {
+		n, ok := t.toNumber(v)
+		if !ok {
+			t.runtimeError("'for' %s must be a number", [...]string{"initial value", "limit", "step"}[i])
+		}
+		control[i] = Number(n)
+	}
+}
+
+// tailCall replaces frame f with a call. A Native gets a frame of its own
+// instead, so that its errors have the position of the call.
+func (t *Thread) tailCall(f *frame, slot, args int) {
+	t.top = slot + 1 + args
+	fn := t.stack[slot].function()
+	if fn == nil {
+		fn = t.insertCallHandler(slot)
+		args++
+	}
+	if fn.proto == nil {
+		t.enter(slot, args, destination{at: int32(slot), want: allResults})
+		return
+	}
+	copy(t.stack[f.slot:], t.stack[slot:t.top])
+	t.frames = t.frames[:len(t.frames)-1]
+	t.enter(int(f.slot), args, f.results)
+}
+
+// closure instantiates p inside the function parent, whose registers are r.
+func (s *State) closure(parent *function, p *proto, r []Value) Value {
+	s.alloc(functionSize + 8*len(p.captures))
+	s.steps -= 10 + len(p.captures)
+	fn := &function{proto: p, env: parent.env, upvalues: make([]*cell, len(p.captures))}
+	for i, c := range p.captures {
+		if c.inRegister {
+			fn.upvalues[i] = r[c.index].cell()
+		} else {
+			fn.upvalues[i] = parent.upvalues[c.index]
+		}
+	}
+	return fn.value()
+}
+
+func (t *Thread) copyVarargs(f *frame, to, want int) {
+	if want == allResults {
+		want = int(f.varargs)
+		t.ensure(to + want)
+		t.steps -= want / 4
+	}
+	n := copy(t.stack[to:to+want], t.stack[f.base-f.varargs:f.base])
+	clear(t.stack[to+n : to+want])
+	t.top = to + want
+}

@@ -1,0 +1,255 @@
+package vm
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+)
+
+// token is a keyword or an operator in its own spelling, or one of the
+// following constants.
+type token string
+
+const (
+	tokenEOF    token = "<eof>"
+	tokenName   token = "<name>"
+	tokenNumber token = "<number>"
+	tokenString token = "<string>"
+)
+
+// lexer splits source text into tokens. Copying it saves its position.
+type lexer struct {
+	t      *Thread
+	chunk  string
+	source string
+	pos    int
+	line   int
+
+	token    token
+	start    int     // where the token begins in source
+	text     string  // the value of a name or a string
+	number   float64 // the value of a number
+	lastLine int     // the line of the previous token
+}
+
+// fail raises a syntax error at the current token.
+func (l *lexer) fail(format string, args ...any) {
+	near := l.source[l.start:min(l.pos, l.start+80)]
+	if l.start == len(l.source) {
+		near = string(tokenEOF)
+	}
+	l.failAt(l.line, "%s near '%s'", fmt.Sprintf(format, args...), near)
+}
+
+func (l *lexer) failAt(line int, format string, args ...any) {
+	l.t.Raise(l.t.String(fmt.Sprintf("%s:%d: %s", l.chunk, line, fmt.Sprintf(format, args...))))
+}
+
+// peek returns the byte at an offset from the position, or 0 at the end.
+func (l *lexer) peek(offset int) byte {
+	if l.pos+offset < len(l.source) {
+		return l.source[l.pos+offset]
+	}
+	return 0
+}
+
+func isNewline(c byte) bool  { return c == '\n' || c == '\r' }
+func isNamePart(c byte) bool { return isLetter(c) || isDigit(c) || c == '_' || c >= utf8.RuneSelf }
+
+// newline skips a line break, which is LF, CR, CRLF or LFCR.
+func (l *lexer) newline() {
+	if next := l.peek(1); isNewline(next) && next != l.peek(0) {
+		l.pos++
+	}
+	l.pos++
+	l.line++
+}
+
+func (l *lexer) skipSpace() {
+	for isSpace(l.peek(0)) {
+		if isNewline(l.peek(0)) {
+			l.newline()
+		} else {
+			l.pos++
+		}
+	}
+}
+
+func (l *lexer) skipLine() {
+	for l.pos < len(l.source) && !isNewline(l.peek(0)) {
+		l.pos++
+	}
+}
+
+// next advances to the next token.
+func (l *lexer) next() {
+	l.lastLine = l.line
+	for l.skipSpace(); strings.HasPrefix(l.source[l.pos:], "--"); l.skipSpace() {
+		l.pos += 2
+		if level := l.longBracket(); level >= 0 {
+			l.longText(level, "comment")
+		} else {
+			l.skipLine()
+		}
+	}
+	l.start = l.pos
+	switch c := l.peek(0); {
+	case l.pos == len(l.source):
+		l.token = tokenEOF
+	case isDigit(c), c == '.' && isDigit(l.peek(1)):
+		l.readNumber()
+	case isNamePart(c):
+		l.readName()
+	case c == '"', c == '\'':
+		l.token, l.text = tokenString, l.quotedText(c)
+	case l.longBracket() >= 0:
+		l.token, l.text = tokenString, l.longText(l.longBracket(), "string")
+	default:
+		size := 1
+		for _, operator := range [...]string{"...", "..", "==", "~=", "<=", ">=", "::"} {
+			if strings.HasPrefix(l.source[l.pos:], operator) {
+				size = len(operator)
+				break
+			}
+		}
+		l.pos += size
+		l.token = token(l.source[l.start:l.pos])
+	}
+}
+
+func (l *lexer) readName() {
+	for isNamePart(l.peek(0)) {
+		l.pos++
+	}
+	switch l.text = l.source[l.start:l.pos]; l.text {
+	case "and", "break", "do", "else", "elseif", "end", "false", "for", "function", "if", "in", "local", "nil",
+		"not", "or", "repeat", "return", "then", "true", "until", "while":
+		l.token = token(l.text)
+	default:
+		l.token = tokenName
+	}
+}
+
+func (l *lexer) readNumber() {
+	exponent := byte('e')
+	if l.peek(0) == '0' && lower(l.peek(1)) == 'x' {
+		exponent = 'p'
+	}
+	isSign := func(c byte) bool { return (c == '-' || c == '+') && lower(l.peek(-1)) == exponent }
+	for c := l.peek(0); isNamePart(c) || c == '.' || isSign(c); c = l.peek(0) {
+		l.pos++
+	}
+	text := l.source[l.start:l.pos]
+	var ok bool
+	if l.number, ok = parseNumber(text); !ok {
+		if strings.HasSuffix(strings.ToUpper(text), "LL") {
+			l.fail("64-bit integer literals are not supported")
+		}
+		l.fail("malformed number")
+	}
+	l.token = tokenNumber
+}
+
+// longBracket returns the number of equal signs in an opening long bracket such
+// as "[==[", or -1 if there is none at the position.
+func (l *lexer) longBracket() int {
+	if l.peek(0) != '[' {
+		return -1
+	}
+	level := 0
+	for l.peek(1+level) == '=' {
+		level++
+	}
+	if l.peek(1+level) != '[' {
+		return -1
+	}
+	return level
+}
+
+// longText reads a string or a comment in long brackets.
+func (l *lexer) longText(level int, what string) string {
+	l.pos += level + 2
+	length := strings.Index(l.source[l.pos:], "]"+strings.Repeat("=", level)+"]")
+	if length < 0 {
+		l.failAt(l.line, "unfinished long %s near '%s'", what, tokenEOF)
+	}
+	end := l.pos + length
+	if isNewline(l.peek(0)) {
+		l.newline()
+	}
+	text := make([]byte, 0, end-l.pos)
+	for l.pos < end {
+		if c := l.peek(0); isNewline(c) {
+			text = append(text, '\n')
+			l.newline()
+		} else {
+			text = append(text, c)
+			l.pos++
+		}
+	}
+	l.pos += level + 2
+	return view(text)
+}
+
+func (l *lexer) quotedText(quote byte) string {
+	var text []byte
+	for l.pos++; l.peek(0) != quote; {
+		switch c := l.peek(0); {
+		case l.pos >= len(l.source), isNewline(c):
+			l.fail("unfinished string")
+		case c == '\\':
+			l.pos++
+			text = l.escape(text)
+		default:
+			text = append(text, c)
+			l.pos++
+		}
+	}
+	l.pos++
+	return view(text)
+}
+
+// escape reads what follows a backslash and appends its meaning to text.
+func (l *lexer) escape(text []byte) []byte {
+	c := l.peek(0)
+	if i := strings.IndexByte(`abfnrtv\"'`, c); i >= 0 {
+		l.pos++
+		return append(text, "\a\b\f\n\r\t\v\\\"'"[i])
+	}
+	switch {
+	case isNewline(c):
+		l.newline()
+		return append(text, '\n')
+	case c == 'z':
+		l.pos++
+		l.skipSpace()
+		return text
+	case c == 'x' && isHex(l.peek(1)) && isHex(l.peek(2)):
+		l.pos++
+		return append(text, byte(l.digits(isHex, 16, 2, 0xff)))
+	case isDigit(c):
+		return append(text, byte(l.digits(isDigit, 10, 3, 0xff)))
+	case c == 'u' && l.peek(1) == '{':
+		l.pos += 2
+		if r := rune(l.digits(isHex, 16, 16, utf8.MaxRune)); l.peek(0) == '}' && utf8.ValidRune(r) {
+			l.pos++
+			return utf8.AppendRune(text, r)
+		}
+	}
+	l.fail("invalid escape sequence")
+	return nil
+}
+
+// digits reads a number of at most length digits in an escape sequence.
+func (l *lexer) digits(valid func(byte) bool, base, length int, largest uint64) uint64 {
+	start := l.pos
+	for l.pos < start+length && valid(l.peek(0)) {
+		l.pos++
+	}
+	n, err := strconv.ParseUint(l.source[start:l.pos], base, 64)
+	if err != nil || n > largest {
+		l.fail("invalid escape sequence")
+	}
+	return n
+}

@@ -1,0 +1,391 @@
+package vm
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+)
+
+func (s *State) openBase() {
+	s.register(s.globals, Library{
+		"assert": assert, "error": raise, "pcall": pcall, "xpcall": xpcall, "select": selectArgs, "unpack": unpack,
+		"tonumber": toNumber, "getmetatable": getMetatable, "setmetatable": setMetatable,
+		"load": load, "loadstring": load, "getfenv": getEnv, "setfenv": setEnv,
+		"collectgarbage": collectGarbage, "newproxy": newProxy, "print": printValues,
+		"gcinfo":   func(t *Thread) int { return t.Return(Int(t.used >> 10)) },
+		"tostring": func(t *Thread) int { return t.Return(t.toString(t.CheckAny(1))) },
+		"rawequal": func(t *Thread) int {
+			t.spendOn(t.Arg(1))
+			return t.Return(Bool(rawEqual(t.CheckAny(1), t.CheckAny(2))))
+		},
+		"rawget": func(t *Thread) int {
+			t.spendOn(t.Arg(2))
+			return t.Return(t.CheckTable(1).Get(t.CheckAny(2)))
+		},
+		"rawset": func(t *Thread) int {
+			t.rawSet(t.CheckTable(1), t.CheckAny(2), t.CheckAny(3))
+			return t.Return(t.Arg(1))
+		},
+		"rawlen": func(t *Thread) int {
+			if s := t.Arg(1).str(); s != nil {
+				return t.Return(Int(len(s.text)))
+			}
+			return t.Return(Int(t.CheckTable(1).Len()))
+		},
+	})
+	var names [KindThread + 1]Value
+	for k := range names {
+		names[k] = s.String(Kind(k).String())
+	}
+	s.SetField(s.globals, "type", s.Function(func(t *Thread) int { return t.Return(names[t.CheckAny(1).Kind()]) }))
+	s.SetField(s.globals, "_VERSION", s.String("Lua 5.1"))
+
+	next := s.Function(NextEntry)
+	s.SetField(s.globals, "next", next)
+	s.SetField(s.globals, "pairs", s.iteratorFactory(eventPairs, next, Value{}))
+	s.SetField(s.globals, "ipairs", s.iteratorFactory(eventIpairs, s.Function(nextElement), Int(0)))
+}
+
+// iteratorFactory returns pairs or ipairs.
+func (s *State) iteratorFactory(e event, iterator, start Value) Value {
+	return s.Function(func(t *Thread) int {
+		handler := t.metamethod(t.Arg(1), e)
+		if handler.IsNil() {
+			return t.Return(iterator, t.CheckTable(1).Value(), start)
+		}
+		// The metamethod takes the place of this call, and returns its results.
+		f, object := *t.frameAt(0), t.Arg(1)
+		t.descend()
+		t.frames, t.top = t.frames[:len(t.frames)-1], int(f.slot)
+		t.Return(handler, object)
+		t.enter(int(f.slot), 1, f.results)
+		t.ascend()
+		return pending
+	}, iterator)
+}
+
+// NextEntry is Lua's next function.
+func NextEntry(t *Thread) int {
+	key, value := t.Next(t.CheckTable(1), t.Arg(2))
+	if key.IsNil() {
+		return t.Return(key)
+	}
+	return t.Return(key, value)
+}
+
+func nextElement(t *Thread) int {
+	table := t.CheckTable(1)
+	key := Int(t.CheckInt(2) + 1)
+	if v := table.Get(key); !v.IsNil() {
+		return t.Return(key, v)
+	}
+	return 0
+}
+
+func assert(t *Thread) int {
+	switch {
+	case t.CheckAny(1).Truthy():
+		return t.args
+	case t.args < 2:
+		t.Errorf("assertion failed!")
+	}
+	t.raiseAt(t.Arg(2), 1) // Unlike PUC Lua, LuaJIT adds the position.
+	return 0
+}
+
+func raise(t *Thread) int {
+	t.raiseAt(t.Arg(1), t.OptInt(2, 1))
+	return 0
+}
+
+// raiseAt raises v. A message gets the position of a level of the stack.
+func (t *Thread) raiseAt(v Value, level int) {
+	if text, ok := v.Text(); ok && level > 0 {
+		b := buffer{t: t}
+		b.write(t.where(level))
+		b.write(text)
+		v = b.finish()
+	}
+	t.Raise(v)
+}
+
+func pcall(t *Thread) int {
+	t.CheckAny(1)
+	return t.protect(byPcall, t.base)
+}
+
+func xpcall(t *Thread) int {
+	t.check(2, KindFunction)
+	t.stack[t.base], t.stack[t.base+1] = t.Arg(2), t.Arg(1)
+	return t.protect(byXpcall, t.base+1)
+}
+
+// protect marks the running Native's frame as one that catches errors, and
+// starts the call of the function at slot.
+func (t *Thread) protect(how protection, slot int) int {
+	t.descend() // pcall(pcall, pcall, ...) recurses in Go.
+	t.frameAt(0).protection = how
+	t.enter(slot, t.top-slot-1, destination{at: int32(slot), want: allResults, then: thenSucceed})
+	t.ascend()
+	return pending
+}
+
+func selectArgs(t *Thread) int {
+	if s := t.Arg(1).str(); s != nil && strings.HasPrefix(s.text, "#") {
+		return t.Return(Int(t.args - 1))
+	}
+	i := t.CheckInt(1)
+	if i < 0 {
+		i += t.args
+	}
+	if i < 1 {
+		t.ArgError(1, "index out of range")
+	}
+	return max(t.args-i, 0)
+}
+
+// maxResults is LuaJIT's limit on the values that a library function returns.
+const maxResults = 8000
+
+func unpack(t *Thread) int {
+	table := t.CheckTable(1)
+	first, last := t.OptInt(2, 1), t.OptInt(3, table.Len())
+	n := max(last-first+1, 0)
+	if n > maxResults {
+		t.Errorf("too many results to unpack")
+	}
+	t.Spend(n)
+	for i := range n {
+		t.Push(table.Get(Int(first + i)))
+	}
+	return n
+}
+
+func toNumber(t *Thread) int {
+	base := t.OptInt(2, 10)
+	if base == 10 {
+		if n, ok := t.toNumber(t.CheckAny(1)); ok {
+			return t.Return(Number(n))
+		}
+		return t.Return(Value{})
+	}
+	text := t.CheckString(1)
+	if base < 2 || base > 36 {
+		t.ArgError(2, "base out of range")
+	}
+	t.Spend(len(text))
+	text, _, _ = strings.Cut(text, "\x00") // LuaJIT reads a C string here.
+	digits, negative := strings.CutPrefix(strings.Trim(text, spaces), "-")
+	if !negative {
+		digits = strings.TrimPrefix(digits, "+")
+	}
+	if base == 16 && len(digits) > 2 && digits[0] == '0' && lower(digits[1]) == 'x' {
+		digits = digits[2:]
+	}
+	// As with C's strtoul, a number that is too large becomes the largest one.
+	n, _ := strconv.ParseUint(digits, base, 64)
+	for i := range len(digits) {
+		if _, err := strconv.ParseUint(digits[i:i+1], base, 8); err != nil {
+			return t.Return(Value{})
+		}
+	}
+	switch {
+	case digits == "":
+		return t.Return(Value{})
+	case negative:
+		return t.Return(Number(-float64(n)))
+	}
+	return t.Return(Number(float64(n)))
+}
+
+// toString implements tostring. A metamethod may return any value.
+func (t *Thread) toString(v Value) Value {
+	if v.str() != nil {
+		return v
+	}
+	if handler := t.metamethod(v, eventToString); !handler.IsNil() {
+		return t.Call(handler, v)
+	}
+	t.Spend(20)
+	switch v.Kind() {
+	case KindNil:
+		return t.String("nil")
+	case KindFalse, KindTrue:
+		return t.String(strconv.FormatBool(v.Truthy()))
+	case KindNumber:
+		return t.String(formatNumber(v.float()))
+	}
+	return t.String(fmt.Sprintf("%s: %p", v.Kind(), v.p))
+}
+
+// display returns the text of v for print and string.format.
+func (t *Thread) display(v Value) string {
+	text, ok := t.toString(v).Text()
+	if !ok {
+		t.Errorf("'__tostring' must return a string")
+	}
+	return text
+}
+
+func printValues(t *Thread) int {
+	b := buffer{t: t}
+	for i := 1; i <= t.args; i++ {
+		if i > 1 {
+			b.write("\t")
+		}
+		b.write(t.display(t.Arg(i)))
+	}
+	t.print(view(b.bytes))
+	return 0
+}
+
+func getMetatable(t *Thread) int {
+	v := t.CheckAny(1)
+	if shown := t.metamethod(v, eventMetatable); !shown.IsNil() || t.metatable(v) == nil {
+		return t.Return(shown)
+	}
+	return t.Return(t.metatable(v).Value())
+}
+
+func setMetatable(t *Thread) int {
+	table, meta := t.CheckTable(1), t.Arg(2)
+	if t.args < 2 || meta.Table() == nil && !meta.IsNil() {
+		t.ArgError(2, "nil or table expected")
+	}
+	if !t.metamethod(table.Value(), eventMetatable).IsNil() {
+		t.Errorf("cannot change a protected metatable")
+	}
+	table.meta = meta.Table()
+	return t.Return(table.Value())
+}
+
+// load implements load and loadstring: (source or reader, name, mode, env).
+func load(t *Thread) int {
+	source, isText := t.Arg(1).Text()
+	name := t.OptString(2, source)
+	if !isText {
+		t.check(1, KindFunction)
+		name = t.OptString(2, "=(load)")
+	}
+	reader, env := t.Arg(1), t.Arg(4).Table()
+	// Compiling in a call of its own turns a syntax error into a result.
+	frames, top, nested, depth := len(t.frames), t.top, t.nested, t.depth
+	fn, err := t.try(t.Function(func(t *Thread) int {
+		if !isText {
+			source = readSource(t, reader)
+		}
+		return t.Return(t.Load(chunkName(name), source, nil))
+	}))
+	switch {
+	case err != nil && err.Aborted != nil:
+		panic(err)
+	case err != nil:
+		t.frames, t.top, t.nested, t.depth = t.frames[:frames], top, nested, depth
+		return t.Return(Value{}, err.value)
+	case env != nil:
+		fn.function().env = env
+	}
+	return t.Return(fn)
+}
+
+func readSource(t *Thread, reader Value) string {
+	b := buffer{t: t}
+	for {
+		v := t.Call(reader)
+		piece, ok := v.Text()
+		if !ok && !v.IsNil() {
+			t.Errorf("reader function must return a string")
+		}
+		if piece == "" {
+			return view(b.bytes)
+		}
+		b.write(piece)
+	}
+}
+
+// chunkName shortens the name of a chunk for error messages.
+func chunkName(name string) string {
+	const longest = 45
+	if strings.HasPrefix(name, "=") || strings.HasPrefix(name, "@") {
+		return name[1:min(len(name), 60)]
+	}
+	short := name[:min(len(name), longest)]
+	if i := strings.IndexAny(short, "\r\n"); i >= 0 {
+		short = short[:i]
+	}
+	if short != name {
+		short += "..."
+	}
+	return `[string "` + short + `"]`
+}
+
+// functionArg returns the function that the first argument of getfenv or
+// setfenv refers to. It returns nil for level 0, which means the globals.
+func functionArg(t *Thread) *function {
+	if fn := t.Arg(1).function(); fn != nil {
+		return fn
+	}
+	level := t.OptInt(1, 1)
+	if level == 0 {
+		return nil
+	}
+	f := t.frameAt(level)
+	if f == nil {
+		t.ArgError(1, "invalid level")
+		return nil
+	}
+	return f.fn
+}
+
+func getEnv(t *Thread) int {
+	if fn := functionArg(t); fn != nil && fn.proto != nil {
+		return t.Return(fn.env.Value())
+	}
+	return t.Return(t.globals.Value())
+}
+
+func setEnv(t *Thread) int {
+	env, fn := t.CheckTable(2), functionArg(t)
+	switch {
+	case fn == nil:
+		t.Unsupported("setfenv(0) is not supported")
+	case fn.proto == nil:
+		t.Errorf("'setfenv' cannot change environment of given object")
+	default:
+		fn.env = env
+	}
+	return t.Return(fn.value())
+}
+
+func collectGarbage(t *Thread) int {
+	switch option := t.OptString(1, "collect"); option {
+	case "collect":
+		t.makeRoom(0)
+	case "count":
+		return t.Return(Number(float64(t.used) / 1024))
+	case "step":
+		t.makeRoom(0)
+		return t.Return(Bool(true))
+	case "isrunning":
+		return t.Return(Bool(true))
+	case "stop", "restart", "setpause", "setstepmul":
+	default:
+		t.ArgError(1, "invalid option '"+option+"'")
+	}
+	return t.Return(Int(0))
+}
+
+// proxy is the data of a userdata object that newproxy has created.
+type proxy struct{}
+
+func newProxy(t *Thread) int {
+	var meta *Table
+	if u := t.Arg(1).Userdata(); u != nil && u.Data == (proxy{}) {
+		meta = u.Meta
+	} else if t.Arg(1).Kind() == KindTrue {
+		meta = t.NewTable(0, 0)
+	} else if t.Arg(1).Truthy() {
+		t.ArgError(1, "boolean or proxy expected")
+	}
+	return t.Return(t.NewUserdata(proxy{}, meta, 0).Value())
+}

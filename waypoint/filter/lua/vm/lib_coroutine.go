@@ -1,0 +1,79 @@
+package vm
+
+func coroutineLibrary() Library {
+	return Library{
+		"create": func(t *Thread) int { return t.Return(newCoroutine(t).value()) },
+		"resume": func(t *Thread) int {
+			co := t.check(1, KindThread).thread()
+			t.Push(Bool(true))
+			n, err := t.resumeCoroutine(co, 2)
+			if err != nil {
+				return t.Return(Bool(false), err.value)
+			}
+			return 1 + n
+		},
+		"wrap": func(t *Thread) int {
+			co := newCoroutine(t)
+			return t.Return(t.Function(func(t *Thread) int {
+				n, err := t.resumeCoroutine(co, 1)
+				if err == nil {
+					return n
+				}
+				if s := err.value.str(); s != nil {
+					err.value = t.String(t.where(1) + s.text)
+				}
+				panic(err)
+			}, co.value()))
+		},
+		"yield":       func(t *Thread) int { return t.Yield(t.args) },
+		"isyieldable": func(t *Thread) int { return t.Return(Bool(t.nested == 0)) },
+		"running": func(t *Thread) int {
+			t.exposed = true
+			return t.Return(t.value(), Bool(false))
+		},
+		"status": func(t *Thread) int {
+			status := t.check(1, KindThread).thread().status
+			return t.Return(t.String([...]string{"suspended", "running", "normal", "dead"}[status]))
+		},
+	}
+}
+
+func newCoroutine(t *Thread) *Thread {
+	fn := t.check(1, KindFunction)
+	t.alloc(threadSize)
+	t.Spend(50)
+	co := &Thread{State: t.State}
+	co.Push(fn)
+	return co
+}
+
+// resumeCoroutine passes the arguments from number first on to co and runs it.
+// It pushes the values that co yields or returns, and returns their number.
+func (t *Thread) resumeCoroutine(co *Thread, first int) (int, *Error) {
+	switch {
+	case co.status == dead:
+		return 0, &Error{value: t.String("cannot resume dead coroutine")}
+	case co.status != suspended || co.IsTask(): // Only the host resumes a task.
+		return 0, &Error{value: t.String("cannot resume running coroutine")}
+	}
+	args := t.stack[t.base+first-1 : t.base+t.args]
+	t.descend()
+	co.task, t.status = t.task, normal
+	err := co.resume(func() { co.Return(args...) })
+	co.task, t.status = nil, running
+	t.ascend()
+	if err != nil {
+		if err.Aborted != nil {
+			if err.where == "" {
+				err.where = co.position()
+			}
+			panic(err)
+		}
+		return 0, err
+	}
+	results := co.stack[co.top-co.yielded : co.top]
+	t.Spend((len(args) + len(results)) / 4)
+	n := t.Return(results...)
+	co.top -= n
+	return n, nil
+}

@@ -1,0 +1,146 @@
+package vm
+
+import (
+	"fmt"
+	"math"
+	"math/bits"
+	"math/rand/v2"
+)
+
+func (s *State) newMathLibrary() *Table {
+	library := Library{
+		"log": func(t *Thread) int {
+			if x := t.CheckNumber(1); t.Arg(2).IsNil() {
+				return t.Return(Number(math.Log(x)))
+			}
+			return t.Return(Number(math.Log2(t.CheckNumber(1)) * (1 / math.Log2(t.CheckNumber(2)))))
+		},
+		"modf": func(t *Thread) int {
+			whole, fraction := math.Modf(t.CheckNumber(1))
+			if math.IsInf(whole, 0) {
+				fraction = math.Copysign(0, whole)
+			}
+			return t.Return(Number(whole), Number(fraction))
+		},
+		"frexp": func(t *Thread) int {
+			fraction, exponent := math.Frexp(t.CheckNumber(1))
+			return t.Return(Number(fraction), Int(exponent))
+		},
+		"min": extreme(func(best, x float64) bool { return best < x }),
+		"max": extreme(func(best, x float64) bool { return best > x }),
+		"random": func(t *Thread) int {
+			r := rand.New(t.random).Float64()
+			switch t.args {
+			case 0:
+			case 1:
+				r = math.Floor(r*t.CheckNumber(1)) + 1
+			default:
+				low := t.CheckNumber(1)
+				r = math.Floor(r*(t.CheckNumber(2)-low+1)) + low
+			}
+			return t.Return(Number(r))
+		},
+		"randomseed": func(t *Thread) int {
+			t.random.Seed(math.Float64bits(t.CheckNumber(1)), 1)
+			return 0
+		},
+	}
+	for name, f := range map[string]func(float64) float64{
+		"abs": math.Abs, "ceil": math.Ceil, "floor": math.Floor, "sqrt": math.Sqrt, "exp": math.Exp, "log10": log10,
+		"sin": math.Sin, "cos": math.Cos, "tan": math.Tan, "asin": math.Asin, "acos": math.Acos, "atan": math.Atan,
+		"sinh": math.Sinh, "cosh": math.Cosh, "tanh": math.Tanh,
+		"deg": func(x float64) float64 { return x * (180 / math.Pi) },
+		"rad": func(x float64) float64 { return x * (math.Pi / 180) },
+	} {
+		library[name] = func(t *Thread) int { return t.Return(Number(f(t.CheckNumber(1)))) }
+	}
+	for name, f := range map[string]func(x, y float64) float64{
+		"pow": math.Pow, "fmod": math.Mod, "atan2": math.Atan2,
+		"ldexp": func(x, y float64) float64 { return math.Ldexp(x, toInt(y)) },
+	} {
+		library[name] = func(t *Thread) int {
+			t.Spend(20)
+			return t.Return(Number(f(t.CheckNumber(1), t.CheckNumber(2))))
+		}
+	}
+	table := s.NewTable(0, len(library)+2)
+	s.register(table, library)
+	s.SetField(table, "pi", Number(math.Pi))
+	s.SetField(table, "huge", Number(math.Inf(1)))
+	return table
+}
+
+// log10 is exact for powers of ten, as C's is. Scripts count digits with it,
+// and math.Log10(1000) is slightly less than 3.
+func log10(x float64) float64 {
+	y := math.Log10(x)
+	if whole := math.Round(y); math.Pow10(toInt(whole)) == x && x != 0 {
+		return whole
+	}
+	return y
+}
+
+// extreme returns math.min or math.max. keep reports whether the best value so
+// far remains the best.
+func extreme(keep func(best, x float64) bool) Native {
+	return func(t *Thread) int {
+		t.Spend(t.args)
+		best := t.CheckNumber(1)
+		for i := 2; i <= t.args; i++ {
+			if x := t.CheckNumber(i); !keep(best, x) {
+				best = x
+			}
+		}
+		return t.Return(Number(best))
+	}
+}
+
+// checkBits returns the low 32 bits of argument i. As in LuaJIT, adding 2^52 +
+// 2^51 rounds the number and moves these bits to the end of the mantissa.
+func checkBits(t *Thread, i int) uint32 {
+	return uint32(math.Float64bits(t.CheckNumber(i) + (1<<52 + 1<<51)))
+}
+
+// bitLibrary returns LuaJIT's operations on 32-bit integers.
+func bitLibrary() Library {
+	result := func(t *Thread, v uint32) int { return t.Return(Int(int(int32(v)))) }
+	unary := func(f func(uint32) uint32) Native {
+		return func(t *Thread) int { return result(t, f(checkBits(t, 1))) }
+	}
+	shift := func(f func(x uint32, n int) uint32) Native {
+		return func(t *Thread) int { return result(t, f(checkBits(t, 1), int(checkBits(t, 2)&31))) }
+	}
+	fold := func(f func(x, y uint32) uint32) Native {
+		return func(t *Thread) int {
+			t.Spend(t.args / 4)
+			v := checkBits(t, 1)
+			for i := 2; i <= t.args; i++ {
+				v = f(v, checkBits(t, i))
+			}
+			return result(t, v)
+		}
+	}
+	return Library{
+		"tobit":   unary(func(x uint32) uint32 { return x }),
+		"bnot":    unary(func(x uint32) uint32 { return ^x }),
+		"bswap":   unary(bits.ReverseBytes32),
+		"band":    fold(func(x, y uint32) uint32 { return x & y }),
+		"bor":     fold(func(x, y uint32) uint32 { return x | y }),
+		"bxor":    fold(func(x, y uint32) uint32 { return x ^ y }),
+		"lshift":  shift(func(x uint32, n int) uint32 { return x << n }),
+		"rshift":  shift(func(x uint32, n int) uint32 { return x >> n }),
+		"arshift": shift(func(x uint32, n int) uint32 { return uint32(int32(x) >> n) }),
+		"rol":     shift(bits.RotateLeft32),
+		"ror":     shift(func(x uint32, n int) uint32 { return bits.RotateLeft32(x, -n) }),
+		"tohex": func(t *Thread) int {
+			x, format, digits := checkBits(t, 1), "%0*x", t.OptInt(2, 8)
+			if digits < 0 {
+				format, digits = "%0*X", -digits
+			}
+			digits = min(digits, 254)
+			t.Spend(20)
+			text := fmt.Sprintf(format, digits, x)
+			return t.Return(t.String(text[len(text)-digits:]))
+		},
+	}
+}

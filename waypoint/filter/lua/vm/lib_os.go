@@ -1,0 +1,130 @@
+package vm
+
+import (
+	"math"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+)
+
+func osLibrary() Library {
+	created := time.Now()
+	return Library{
+		"date": osDate, "time": osTime,
+		// Scripts use the clock to measure intervals, so elapsed time serves.
+		"clock": func(t *Thread) int { return t.Return(Number(time.Since(created).Seconds())) },
+		"difftime": func(t *Thread) int {
+			earlier := 0.0
+			if !t.Arg(2).IsNil() {
+				earlier = t.CheckNumber(2)
+			}
+			return t.Return(Number(math.Trunc(t.CheckNumber(1)) - math.Trunc(earlier)))
+		},
+		// Whoever may attach a script may also read the proxy's environment.
+		"getenv": func(t *Thread) int {
+			if v, ok := os.LookupEnv(t.CheckString(1)); ok {
+				return t.Return(t.String(v))
+			}
+			return t.Return(Value{})
+		},
+		"setlocale": func(t *Thread) int {
+			if name := t.OptString(1, ""); name != "" && name != "C" && name != "POSIX" {
+				return t.Return(Value{})
+			}
+			return t.Return(t.String("C"))
+		},
+	}
+}
+
+func osTime(t *Thread) int {
+	if t.Arg(1).IsNil() {
+		return t.Return(Number(float64(time.Now().Unix())))
+	}
+	table := t.CheckTable(1).Value()
+	field := func(name string, fallback int) int {
+		n, ok := t.toNumber(t.index(table, t.String(name)))
+		switch {
+		case ok:
+			return toInt(n)
+		case fallback < 0:
+			t.Errorf("field '%s' missing in date table", name)
+		}
+		return fallback
+	}
+	second, minute, hour := field("sec", 0), field("min", 0), field("hour", 12)
+	day, month, year := field("day", -1), field("month", -1), field("year", -1)
+	when := time.Date(year, time.Month(month), day, hour, minute, second, 0, time.Local)
+	return t.Return(Number(float64(when.Unix())))
+}
+
+func osDate(t *Thread) int {
+	when := time.Now()
+	if !t.Arg(2).IsNil() {
+		when = time.Unix(int64(t.CheckNumber(2)), 0)
+	}
+	format, utc := strings.CutPrefix(t.OptString(1, "%c"), "!")
+	if utc {
+		when = when.In(time.FixedZone("GMT", 0))
+	}
+	if format == "*t" {
+		table := t.NewTable(0, 9)
+		t.Push(table.Value())
+		values := [...]int{
+			when.Year(), int(when.Month()), when.Day(), when.Hour(), when.Minute(), when.Second(),
+			int(when.Weekday()) + 1, when.YearDay(),
+		}
+		for i, name := range [...]string{"year", "month", "day", "hour", "min", "sec", "wday", "yday"} {
+			t.SetField(table, name, Int(values[i]))
+		}
+		t.SetField(table, "isdst", Bool(when.IsDST()))
+		return 1
+	}
+	b := buffer{t: t}
+	for i := 0; i < len(format); i++ {
+		if format[i] != '%' || i+1 == len(format) {
+			b.write(format[i : i+1])
+			continue
+		}
+		i++
+		t.Spend(30)
+		b.write(formatTime(when, format[i]))
+	}
+	return t.Return(b.finish())
+}
+
+// timeLayouts maps the conversions of strftime in the C locale to Go layouts.
+var timeLayouts = map[byte]string{
+	'a': "Mon", 'A': "Monday", 'b': "Jan", 'B': "January", 'c': "Mon Jan _2 15:04:05 2006", 'd': "02",
+	'D': "01/02/06", 'e': "_2", 'F': "2006-01-02", 'h': "Jan", 'H': "15", 'I': "03", 'j': "002", 'm': "01",
+	'M': "04", 'n': "\n", 'p': "PM", 'P': "pm", 'r': "03:04:05 PM", 'R': "15:04", 'S': "05", 't': "\t",
+	'T': "15:04:05", 'x': "01/02/06", 'X': "15:04:05", 'y': "06", 'Y': "2006", 'z': "-0700", 'Z': "MST", '%': "%",
+}
+
+// formatTime formats one conversion of strftime.
+func formatTime(t time.Time, letter byte) string {
+	twoDigits := func(n int) string { return strconv.Itoa(100 + n)[1:] }
+	year, week := t.ISOWeek()
+	switch day := int(t.Weekday()); letter {
+	case 'C':
+		return twoDigits(t.Year() / 100)
+	case 'G':
+		return strconv.Itoa(year)
+	case 's':
+		return strconv.FormatInt(t.Unix(), 10)
+	case 'u':
+		return strconv.Itoa((day+6)%7 + 1)
+	case 'U':
+		return twoDigits((t.YearDay() + 6 - day) / 7)
+	case 'V':
+		return twoDigits(week)
+	case 'w':
+		return strconv.Itoa(day)
+	case 'W':
+		return twoDigits((t.YearDay() + 6 - (day+6)%7) / 7)
+	}
+	if layout, ok := timeLayouts[letter]; ok {
+		return t.Format(layout)
+	}
+	return string([]byte{'%', letter})
+}

@@ -1,0 +1,217 @@
+package vm
+
+import (
+	"math"
+	"slices"
+	"strings"
+)
+
+func stringLibrary() Library {
+	transform := func(change func([]byte)) Native {
+		return func(t *Thread) int {
+			text := t.CheckString(1)
+			t.Spend(len(text) / 4)
+			b := t.allocBytes(len(text))
+			copy(b, text)
+			change(b)
+			return t.Return(ownString(b))
+		}
+	}
+	each := func(change func(byte) byte) Native {
+		return transform(func(b []byte) {
+			for i, c := range b {
+				b[i] = change(c)
+			}
+		})
+	}
+	return Library{
+		"sub": stringSub, "byte": stringByte, "char": stringChar, "rep": stringRep, "format": stringFormat,
+		"gmatch": stringGmatch, "gsub": stringGsub,
+		"lower": each(lower), "upper": each(upper), "reverse": transform(slices.Reverse[[]byte]),
+		"len":   func(t *Thread) int { return t.Return(Int(len(t.CheckString(1)))) },
+		"find":  func(t *Thread) int { return stringFind(t, true) },
+		"match": func(t *Thread) int { return stringFind(t, false) },
+	}
+}
+
+// substring returns the bytes first to last, counted from 1. Negative positions
+// count from the end.
+func substring(text string, first, last int) string {
+	if first < 0 {
+		first += len(text) + 1
+	}
+	if last < 0 {
+		last += len(text) + 1
+	}
+	if first, last = max(first, 1), min(last, len(text)); first > last {
+		return ""
+	}
+	return text[first-1 : last]
+}
+
+func stringSub(t *Thread) int {
+	return t.Return(t.String(substring(t.CheckString(1), t.CheckInt(2), t.OptInt(3, -1))))
+}
+
+func stringByte(t *Thread) int {
+	text, first := t.CheckString(1), t.OptInt(2, 1)
+	text = substring(text, first, t.OptInt(3, first))
+	if len(text) > maxResults {
+		t.Errorf("string slice too long")
+	}
+	t.Spend(len(text))
+	for i := range len(text) {
+		t.Push(Int(int(text[i])))
+	}
+	return len(text)
+}
+
+func stringChar(t *Thread) int {
+	t.Spend(t.args)
+	b := make([]byte, t.args)
+	for i := range b {
+		c := t.CheckInt(i + 1)
+		if c < 0 || c > math.MaxUint8 {
+			t.ArgError(i+1, "invalid value")
+		}
+		b[i] = byte(c)
+	}
+	return t.Return(t.Bytes(b))
+}
+
+func stringRep(t *Thread) int {
+	text, n, separator := t.CheckString(1), t.CheckInt(2), t.OptString(3, "")
+	if n <= 0 {
+		return t.Return(t.String(""))
+	}
+	b := t.allocBytes(n*(len(text)+len(separator)) - len(separator))
+	done := copy(b, text)
+	done += copy(b[done:], separator)
+	for done < len(b) {
+		done += copy(b[done:], b[:done])
+	}
+	return t.Return(ownString(b))
+}
+
+// stringFind implements string.find if positions is true, and else string.match.
+func stringFind(t *Thread, positions bool) int {
+	text, pattern, from := t.CheckString(1), t.CheckString(2), t.OptInt(3, 1)
+	if from < 0 {
+		from += len(text) + 1
+	}
+	from, end := max(from-1, 0), noMatch
+	p := matcher{t: t, text: text}
+	t.Spend(len(pattern) / 8)
+	switch {
+	case from > len(text):
+	case positions && (t.Arg(4).Truthy() || !strings.ContainsAny(pattern, patternSpecials)):
+		if i := strings.Index(text[from:], pattern); i >= 0 {
+			t.SpendBytes(i)
+			from, end = from+i, from+i+len(pattern)
+		} else {
+			t.SpendBytes(len(text) - from)
+		}
+	default:
+		var anchored bool
+		p.pattern, anchored = strings.CutPrefix(pattern, "^")
+		from, end = p.search(from, anchored)
+	}
+	switch {
+	case end == noMatch:
+		return t.Return(Value{})
+	case positions:
+		return t.Return(Int(from+1), Int(end)) + p.push(p.open, from, end)
+	}
+	return p.push(max(p.open, 1), from, end)
+}
+
+func stringGmatch(t *Thread) int {
+	text, pattern, next := t.CheckString(1), t.CheckString(2), 0
+	return t.Return(t.Function(func(t *Thread) int {
+		p := matcher{t: t, text: text, pattern: pattern}
+		from, end := p.search(next, false)
+		if end == noMatch {
+			return 0
+		}
+		next = max(end, from+1) // An empty match advances by one byte.
+		return p.push(max(p.open, 1), from, end)
+	}, t.Arg(1), t.Arg(2)))
+}
+
+func stringGsub(t *Thread) int {
+	text := t.CheckString(1)
+	pattern, anchored := strings.CutPrefix(t.CheckString(2), "^")
+	replacement, limit := t.Arg(3), t.OptInt(4, len(text)+1)
+	if !isText(replacement) && replacement.Table() == nil && replacement.function() == nil {
+		t.ArgError(3, "string/function/table expected")
+	}
+	p, out := matcher{t: t, text: text, pattern: pattern}, buffer{t: t}
+	n, copied := 0, 0
+	for next := 0; n < limit && (n == 0 || !anchored); n++ {
+		from, end := p.search(next, anchored)
+		if end == noMatch {
+			break
+		}
+		out.write(text[copied:from])
+		p.replace(&out, replacement, from, end)
+		copied, next = end, max(end, from+1)
+	}
+	if n == 0 && t.Arg(1).str() != nil {
+		return t.Return(t.Arg(1), Int(0))
+	}
+	out.write(text[copied:])
+	return t.Return(out.finish(), Int(n))
+}
+
+// replace writes the replacement for the match from from to end.
+func (p *matcher) replace(out *buffer, replacement Value, from, end int) {
+	t := p.t
+	var v Value
+	switch replacement.Kind() {
+	case KindTable:
+		v = t.index(replacement, p.capture(0, from, end))
+	case KindFunction:
+		slot := t.top
+		t.Push(replacement)
+		p.push(max(p.open, 1), from, end)
+		var err *Error
+		if v, err = t.tryPushed(slot); err != nil {
+			panic(err)
+		}
+	default:
+		template, _ := replacement.Text()
+		p.expand(out, template, from, end)
+		return
+	}
+	text, ok := v.Text()
+	if !v.Truthy() {
+		text = p.text[from:end]
+	} else if !ok {
+		t.Errorf("invalid replacement value (a %s)", v.Kind())
+	}
+	out.write(text)
+}
+
+// expand writes a template in which %1 to %9 stand for captures, and %0 for the
+// whole match.
+func (p *matcher) expand(out *buffer, template string, from, end int) {
+	for {
+		plain, rest, found := strings.Cut(template, "%")
+		out.write(plain)
+		switch {
+		case !found:
+			return
+		case rest == "":
+			out.write("\x00") // LuaJIT reads the string's terminator.
+			return
+		case rest[0] == '0':
+			out.write(p.text[from:end])
+		case isDigit(rest[0]):
+			text, _ := p.capture(int(rest[0]-'1'), from, end).Text()
+			out.write(text)
+		default:
+			out.write(rest[:1])
+		}
+		template = rest[1:]
+	}
+}

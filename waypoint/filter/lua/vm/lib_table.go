@@ -1,0 +1,213 @@
+package vm
+
+// As in Lua 5.1, the functions of the table library ignore metamethods.
+func tableLibrary() Library {
+	return Library{
+		"insert": tableInsert, "remove": tableRemove, "concat": tableConcat, "sort": tableSort, "move": tableMove,
+		"unpack": unpack,
+		"getn":   func(t *Thread) int { return t.Return(Int(t.CheckTable(1).Len())) },
+		"pack": func(t *Thread) int {
+			table := t.NewTable(t.args, 1)
+			t.setItems(table, 1, t.stack[t.base:t.top])
+			t.SetField(table, "n", Int(t.args))
+			return t.Return(table.Value())
+		},
+		"maxn": func(t *Thread) int {
+			table := t.CheckTable(1)
+			t.Spend(len(table.entries))
+			n := float64(table.Len())
+			for _, e := range table.entries {
+				if e.key.isNumber() && !e.value.IsNil() {
+					n = max(n, e.key.float())
+				}
+			}
+			return t.Return(Number(n))
+		},
+		"foreach": func(t *Thread) int {
+			table, fn := t.CheckTable(1), t.check(2, KindFunction)
+			for k, v := t.Next(table, Value{}); !k.IsNil(); k, v = t.Next(table, k) {
+				if result := t.Call(fn, k, v); !result.IsNil() {
+					return t.Return(result)
+				}
+			}
+			return 0
+		},
+		"foreachi": func(t *Thread) int {
+			table, fn := t.CheckTable(1), t.check(2, KindFunction)
+			for i := range table.Len() {
+				if result := t.Call(fn, Int(i+1), table.Get(Int(i+1))); !result.IsNil() {
+					return t.Return(result)
+				}
+			}
+			return 0
+		},
+	}
+}
+
+func tableNew(t *Thread) int {
+	return t.Return(t.NewTable(max(t.CheckInt(1), 0), max(t.CheckInt(2), 0)).Value())
+}
+
+func tableClear(t *Thread) int {
+	table := t.CheckTable(1)
+	table.array, table.entries, table.index, table.numeric = nil, nil, nil, 0
+	return 0
+}
+
+func tableInsert(t *Thread) int {
+	table := t.CheckTable(1)
+	if t.args == 2 {
+		t.Append(table, t.Arg(2))
+		return 0
+	}
+	if t.args != 3 {
+		t.Errorf("wrong number of arguments to 'insert'")
+	}
+	position, n := t.CheckInt(2), table.Len()
+	if position >= 1 && position <= n {
+		t.Append(table, table.array[n-1])
+	}
+	if position >= 1 && position <= n && table.Len() > n {
+		t.SpendBytes((n - position) * valueSize / 4)
+		copy(table.array[position:n], table.array[position-1:])
+	} else { // The keys are not all in the array.
+		for i := n; i >= position; i-- {
+			t.Spend(4)
+			t.Set(table, Int(i+1), table.Get(Int(i)))
+		}
+	}
+	t.Set(table, Int(position), t.Arg(3))
+	return 0
+}
+
+func tableRemove(t *Thread) int {
+	table := t.CheckTable(1)
+	n := table.Len()
+	position := t.OptInt(2, n)
+	if position < 1 || position > n {
+		return 0
+	}
+	removed := table.array[position-1]
+	t.SpendBytes((n - position) * valueSize / 4)
+	copy(table.array[position-1:], table.array[position:])
+	t.Set(table, Int(n), Value{})
+	return t.Return(removed)
+}
+
+func tableConcat(t *Thread) int {
+	table, separator := t.CheckTable(1), t.OptString(2, "")
+	b := buffer{t: t}
+	for i, last := t.OptInt(3, 1), t.OptInt(4, table.Len()); i <= last; i++ {
+		v := table.Get(Int(i))
+		text, ok := v.Text()
+		if !ok {
+			t.Errorf("invalid value (%s) at index %d in table for 'concat'", v.Kind(), i)
+		}
+		if b.write(text); i < last {
+			b.write(separator)
+		}
+	}
+	return t.Return(b.finish())
+}
+
+func tableMove(t *Thread) int {
+	from, first, last, at := t.CheckTable(1), t.CheckInt(2), t.CheckInt(3), t.CheckInt(4)
+	to := from
+	if !t.Arg(5).IsNil() {
+		to = t.CheckTable(5)
+	}
+	backward := to == from && at > first && at <= last
+	for i := 0; i <= last-first; i++ {
+		offset := i
+		if backward {
+			offset = last - first - i
+		}
+		t.Spend(4)
+		t.Set(to, Int(at+offset), from.Get(Int(first+offset)))
+	}
+	return t.Return(to.Value())
+}
+
+// sorter is a quicksort with a median-of-three pivot. Lua's sort is not stable,
+// so it makes the same comparisons as LuaJIT's in order to leave equal elements
+// in the same order.
+type sorter struct {
+	t     *Thread
+	table *Table
+	order Value // the comparison function, or nil
+}
+
+func tableSort(t *Thread) int {
+	s := sorter{t: t, table: t.CheckTable(1)}
+	if !t.Arg(2).IsNil() {
+		s.order = t.check(2, KindFunction)
+	}
+	s.sort(1, s.table.Len())
+	return 0
+}
+
+func (s sorter) at(i int) Value { return s.table.Get(Int(i)) }
+
+func (s sorter) swap(i, j int) {
+	a, b := s.at(i), s.at(j)
+	s.t.Set(s.table, Int(i), b)
+	s.t.Set(s.table, Int(j), a)
+}
+
+func (s sorter) less(a, b Value) bool {
+	if s.order.IsNil() {
+		s.t.Spend(4)
+		return s.t.less(a, b)
+	}
+	return s.t.Call(s.order, a, b).Truthy()
+}
+
+// sort sorts the elements lo to hi. It recurses only into the smaller part.
+func (s sorter) sort(lo, hi int) {
+	for lo < hi {
+		if s.less(s.at(hi), s.at(lo)) {
+			s.swap(lo, hi)
+		}
+		if hi-lo == 1 {
+			return
+		}
+		middle := (lo + hi) / 2
+		if s.less(s.at(middle), s.at(lo)) {
+			s.swap(middle, lo)
+		} else if s.less(s.at(hi), s.at(middle)) {
+			s.swap(middle, hi)
+		}
+		if hi-lo == 2 {
+			return
+		}
+		s.swap(middle, hi-1)
+		if p := s.partition(lo, hi); p-lo < hi-p {
+			s.sort(lo, p-1)
+			lo = p + 1
+		} else {
+			s.sort(p+1, hi)
+			hi = p - 1
+		}
+	}
+}
+
+// partition moves the pivot from hi-1 to its final position and returns that.
+func (s sorter) partition(lo, hi int) int {
+	pivot := s.at(hi - 1)
+	for i, j := lo, hi-1; ; s.swap(i, j) {
+		for i++; s.less(s.at(i), pivot); i++ {
+			if i >= hi {
+				s.t.Errorf("invalid order function for sorting")
+			}
+		}
+		for j--; s.less(pivot, s.at(j)); j-- {
+			if j <= lo {
+				s.t.Errorf("invalid order function for sorting")
+			}
+		}
+		if j < i {
+			s.swap(hi-1, i)
+			return i
+		}
+	}
+}

@@ -1,0 +1,59 @@
+//go:build luajit
+
+package vm
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+)
+
+var (
+	programs  = flag.Uint64("programs", 1000, "how many generated programs to compare with LuaJIT")
+	firstSeed = flag.Uint64("seed", 1, "seed of the first program")
+)
+
+// luajitMain runs the programs on standard input, which end with a form feed.
+const luajitMain = `
+local run = dofile("testdata/driver.lua")
+for source in io.read("*a"):gmatch("(.-)\f") do io.write(run(source), "\n") end`
+
+func TestSameAsLuaJIT(t *testing.T) {
+	const batch = 250
+	for first, end := *firstSeed, *firstSeed+*programs; first < end && !t.Failed(); first += batch {
+		var sources []string
+		for seed := first; seed < min(first+batch, end); seed++ {
+			sources = append(sources, generate(seed))
+		}
+		luajit := exec.CommandContext(t.Context(), "luajit", "-joff", "-e", luajitMain)
+		luajit.Stdin, luajit.Stderr = strings.NewReader(strings.Join(sources, "\f")+"\f"), os.Stderr
+		output, err := luajit.Output()
+		if err != nil {
+			t.Fatalf("running luajit (make luajit installs it): %v", err)
+		}
+		results := strings.Split(string(output), "\n")
+		for i, source := range sources {
+			if strings.HasPrefix(results[i], "syntax error") {
+				t.Errorf("seed %d: the generator wrote an invalid program: %s", first+uint64(i), results[i])
+			}
+			if got := runGenerated(t, source); got != results[i] {
+				t.Errorf("seed %d: %s", first+uint64(i), firstDifference(got, results[i]))
+				if *programs == 1 {
+					t.Log("\n" + source)
+				}
+			}
+		}
+	}
+}
+
+func firstDifference(got, want string) string {
+	a, b := strings.Split(got, " ; "), strings.Split(want, " ; ")
+	i := 0
+	for i < len(a)-1 && i < len(b)-1 && a[i] == b[i] {
+		i++
+	}
+	return fmt.Sprintf("output %d is\n\t%.300s\nbut LuaJIT has\n\t%.300s", i+1, a[i], b[i])
+}

@@ -1,0 +1,317 @@
+package vm
+
+import (
+	"strings"
+	"unsafe"
+)
+
+// Go's garbage collector frees a state's objects, but it cannot report how much
+// of the heap belongs to one state. The state therefore adds up its
+// allocations. When the sum exceeds what it has reserved from its Budget, it
+// walks its objects to measure how much is still reachable, and adjusts the
+// reservation. The reservation includes headroom in proportion to the reachable
+// memory, so the cost of measuring is proportional to the bytes allocated.
+
+// Budget is where a State reserves its memory.
+type Budget interface {
+	// Reserve reserves n more bytes. It returns false if they are not available.
+	Reserve(n int) bool
+	// Release returns n reserved bytes.
+	Release(n int)
+}
+
+// The sizes of objects in bytes, without their variable parts.
+const (
+	valueSize    = int(unsafe.Sizeof(Value{}))
+	stringSize   = int(unsafe.Sizeof(str{}))
+	tableSize    = int(unsafe.Sizeof(Table{})) + 8 // rounded up to its size class
+	entrySize    = int(unsafe.Sizeof(entry{}))
+	functionSize = int(unsafe.Sizeof(function{})) + 8
+	nativeSize   = 32 // an estimate for the Go closure
+	cellSize     = int(unsafe.Sizeof(cell{}))
+	userdataSize = int(unsafe.Sizeof(Userdata{})) + 8
+	threadSize   = int(unsafe.Sizeof(Thread{}))
+	frameSize    = int(unsafe.Sizeof(frame{}))
+)
+
+// slack is how many bytes a state may allocate beyond its reservation. It lets
+// small scripts keep running while large requests have exhausted the budget.
+const slack = 32 << 10
+
+// account is the memory accounting of a State. All sizes are in bytes.
+type account struct {
+	budget   Budget
+	reserved int
+	live     int // reachable at the last measurement
+	retained int // the part of live that does not depend on a task
+	used     int // live plus what has been allocated since
+	total    int // allocated since the state was created
+	finished int // allocated by the tasks that were closed since the last measurement
+	epoch    uint32
+}
+
+// alloc counts n bytes that are about to be allocated. It aborts the running
+// task if they do not fit.
+func (s *State) alloc(n int) {
+	s.total += n
+	if s.used += n; s.used > s.reserved+slack && s.current != nil {
+		s.makeRoom(n)
+	}
+}
+
+func (s *State) makeRoom(n int) {
+	s.measure()
+	if !s.reserveFor(s.live + n) {
+		Abort(ErrMemory)
+	}
+	s.used += n
+}
+
+// reserveFor adjusts the reservation so that it covers need, with headroom.
+func (s *State) reserveFor(need int) bool {
+	small := need < 4*slack && need < s.reserved+slack/2
+	return s.reserve(need+need/2) || s.reserve(need+need/16) || small
+}
+
+func (s *State) reserve(total int) bool {
+	if total <= s.reserved {
+		s.budget.Release(s.reserved - total)
+	} else if !s.budget.Reserve(total - s.reserved) {
+		return false
+	}
+	s.reserved = total
+	return true
+}
+
+// RetainsMore reports whether more than limit bytes are reachable from the
+// globals, and so outlive all tasks. It notices growth only after the state has
+// measured its memory.
+func (s *State) RetainsMore(limit int) bool {
+	if s.retained > limit {
+		s.measure() // The script may have dropped the data since.
+	}
+	return s.retained > limit
+}
+
+// measure finds the reachable memory and clears the entries of weak tables that
+// refer to unreachable objects.
+func (s *State) measure() {
+	s.epoch++
+	w := walker{epoch: s.epoch, size: int(unsafe.Sizeof(*s)), mode: s.events[eventMode], gray: s.gray}
+	w.add(s.globals.Value())
+	w.add(s.Registry.Value())
+	for _, meta := range s.typeMeta {
+		w.addTable(meta)
+	}
+	w.drain()
+	s.retained = w.size
+	for t := s.tasks; t != nil; t = t.nextTask {
+		w.add(t.value())
+	}
+	w.drain()
+	w.clearWeak()
+	if s.appending != nil && s.appending.mark != s.epoch {
+		s.appending, s.appendBuffer = nil, nil
+	}
+	if cap(w.gray) <= 256 {
+		clear(w.gray[:cap(w.gray)])
+		s.gray = w.gray
+	} else {
+		s.gray = nil
+	}
+	s.live, s.used, s.finished = w.size, w.size, 0
+	s.steps -= w.visited / 4
+}
+
+// walker marks reachable objects and adds up their sizes.
+type walker struct {
+	epoch   uint32
+	mode    Value   // the string "__mode"
+	gray    []Value // marked objects whose references have not been followed
+	weak    []*Table
+	size    int
+	visited int
+}
+
+// markOf returns the mark of an object that can refer to others, or nil.
+func markOf(v Value) *uint32 {
+	switch v.Kind() {
+	case KindTable:
+		return &v.Table().mark
+	case KindFunction:
+		return &v.function().mark
+	case KindUserdata:
+		return &v.Userdata().mark
+	case KindThread:
+		return &v.thread().mark
+	case kindCell:
+		return &v.cell().mark
+	}
+	return nil
+}
+
+func (w *walker) add(v Value) {
+	w.visited++
+	if s := v.str(); s != nil {
+		if s.mark != w.epoch {
+			s.mark = w.epoch
+			w.size += stringSize + s.size
+		}
+	} else if mark := markOf(v); mark != nil && *mark != w.epoch {
+		*mark = w.epoch
+		w.gray = append(w.gray, v)
+	}
+}
+
+func (w *walker) addTable(t *Table) {
+	if t != nil {
+		w.add(t.Value())
+	}
+}
+
+func (w *walker) drain() {
+	for len(w.gray) > 0 {
+		v := w.gray[len(w.gray)-1]
+		w.gray = w.gray[:len(w.gray)-1]
+		switch v.Kind() {
+		case KindTable:
+			w.table(v.Table())
+		case KindFunction:
+			w.function(v.function())
+		case KindUserdata:
+			w.size += userdataSize + v.Userdata().Size
+			w.addTable(v.Userdata().Meta)
+		case KindThread:
+			w.thread(v.thread())
+		case kindCell:
+			w.size += cellSize
+			w.add(v.cell().v)
+		}
+	}
+}
+
+func (w *walker) table(t *Table) {
+	w.size += tableSize + cap(t.array)*valueSize + entriesSize(cap(t.entries))
+	var weakKeys, weakValues bool
+	if t.meta != nil {
+		w.addTable(t.meta)
+		if mode := t.meta.Get(w.mode).str(); mode != nil && len(mode.text) < 16 {
+			weakKeys, weakValues = strings.Contains(mode.text, "k"), strings.Contains(mode.text, "v")
+			w.weak = append(w.weak, t)
+		}
+	}
+	follow := func(v Value, weak bool) {
+		if !weak || markOf(v) == nil {
+			w.add(v)
+		}
+	}
+	for _, v := range t.array {
+		follow(v, weakValues)
+	}
+	for i := range t.entries {
+		follow(t.entries[i].key, weakKeys)
+		follow(t.entries[i].value, weakValues)
+	}
+}
+
+func (w *walker) function(f *function) {
+	w.size += functionSize + 8*len(f.upvalues)
+	w.addTable(f.env)
+	for _, c := range f.upvalues {
+		w.add(c.value())
+	}
+	if f.proto == nil {
+		w.size += nativeSize
+		return
+	}
+	w.proto(f.proto)
+}
+
+// proto recurses no deeper than the parser's limit on nesting.
+func (w *walker) proto(p *proto) {
+	if p.mark == w.epoch {
+		return
+	}
+	p.mark = w.epoch
+	w.size += p.size
+	for _, v := range p.constants {
+		w.add(v)
+	}
+	for _, child := range p.children {
+		w.proto(child)
+	}
+}
+
+func (w *walker) thread(t *Thread) {
+	w.size += threadSize + len(t.stack)*valueSize + cap(t.frames)*frameSize + t.scratch + t.kept
+	end := min(t.extent(), len(t.stack))
+	for _, v := range t.stack[:end] {
+		w.add(v)
+	}
+	clear(t.stack[end:]) // Leftovers would keep uncounted objects alive.
+	for i := range t.frames {
+		w.add(t.frames[i].fn.value())
+	}
+	clear(t.frames[len(t.frames):cap(t.frames)])
+}
+
+func (w *walker) clearWeak() {
+	unreachable := func(v Value) bool {
+		mark := markOf(v)
+		return mark != nil && *mark != w.epoch
+	}
+	for _, t := range w.weak {
+		for i, v := range t.array {
+			if unreachable(v) {
+				t.array[i] = Value{}
+			}
+		}
+		t.trim()
+		for i := range t.entries {
+			if e := &t.entries[i]; unreachable(e.key) {
+				e.key, e.value = Value{}, Value{}
+			} else if unreachable(e.value) {
+				e.value = Value{}
+			}
+		}
+	}
+}
+
+// Scratch counts n bytes that the running Native holds outside of Lua values
+// until it returns.
+func (t *Thread) Scratch(n int) {
+	t.alloc(n)
+	t.scratch += n
+}
+
+// Keep counts n bytes that the host holds until the task is closed. A negative
+// n undoes an earlier call.
+func (t *Thread) Keep(n int) {
+	t.alloc(max(n, 0))
+	t.task.kept += n
+}
+
+// buffer builds a string inside a Native, in counted memory.
+type buffer struct {
+	t     *Thread
+	bytes []byte
+}
+
+func (b *buffer) write(text string) {
+	if need := len(b.bytes) + len(text); need > cap(b.bytes) {
+		size := max(need, 64, cap(b.bytes)+cap(b.bytes)/2)
+		b.t.Scratch(size)
+		b.t.scratch -= cap(b.bytes)
+		b.bytes = append(make([]byte, 0, size), b.bytes...)
+	}
+	b.t.Spend(1 + len(text)/bytesPerStep)
+	b.bytes = append(b.bytes, text...)
+}
+
+// finish returns the string. The buffer must not be used afterwards.
+func (b *buffer) finish() Value {
+	if len(b.bytes) < 256 {
+		return b.t.Bytes(b.bytes)
+	}
+	return ownString(b.bytes)
+}

@@ -1,0 +1,351 @@
+package vm
+
+// This file has the operators that can involve metamethods. A metamethod is
+// called like any other function: the operator starts the call and returns
+// false, and the interpreter loop continues with the new frame.
+
+// event identifies a field of a metatable.
+type event uint8
+
+const (
+	eventAdd event = iota // in the order of the arithmetic opcodes
+	eventSub
+	eventMul
+	eventDiv
+	eventMod
+	eventPow
+	eventNegate
+	eventIndex
+	eventNewIndex
+	eventCall
+	eventLen
+	eventConcat
+	eventEqual
+	eventLess
+	eventLessEqual
+	eventToString
+	eventPairs
+	eventIpairs
+	eventMetatable
+	eventMode
+	eventCount
+)
+
+func (e event) String() string {
+	return [...]string{
+		"__add", "__sub", "__mul", "__div", "__mod", "__pow", "__unm", "__index", "__newindex", "__call", "__len",
+		"__concat", "__eq", "__lt", "__le", "__tostring", "__pairs", "__ipairs", "__metatable", "__mode",
+	}[e]
+}
+
+// maxChain is LuaJIT's limit on a chain of __index or __newindex tables.
+const maxChain = 100
+
+func (s *State) metatable(v Value) *Table {
+	switch v.Kind() {
+	case KindTable:
+		return v.Table().meta
+	case KindUserdata:
+		return v.Userdata().Meta
+	}
+	return s.typeMeta[v.Kind()]
+}
+
+func (s *State) metamethod(v Value, e event) Value {
+	if meta := s.metatable(v); meta != nil {
+		return meta.Get(s.events[e])
+	}
+	return Value{}
+}
+
+// eitherMetamethod returns the metamethod of x, or else that of y.
+func (s *State) eitherMetamethod(x, y Value, e event) Value {
+	if handler := s.metamethod(x, e); !handler.IsNil() {
+		return handler
+	}
+	return s.metamethod(y, e)
+}
+
+// startMetamethod calls handler above the registers of the running function.
+func (t *Thread) startMetamethod(results destination, handler Value, args ...Value) {
+	f := &t.frames[len(t.frames)-1]
+	slot := int(f.base) + f.fn.proto.registers
+	t.top = slot
+	t.Push(handler)
+	t.Return(args...)
+	if results.then == thenSkipIfTrue || results.then == thenSkipIfFalse || results.want == 0 {
+		results.at = int32(slot)
+	}
+	if handler.function() == nil && t.metamethod(handler, eventCall).function() == nil {
+		t.typeError(handler, "call", noOperand)
+	}
+	t.enter(slot, len(args), results)
+}
+
+// lookup follows __index tables. It returns either the value, or a function to
+// call and the object to call it with.
+func (t *Thread) lookup(object, key Value) (v, handler Value) {
+	t.spendOn(key)
+	operand := 0
+	for range maxChain {
+		table := object.Table()
+		if table != nil {
+			if v := table.Get(key); !v.IsNil() || table.meta == nil {
+				return v, Value{}
+			}
+		}
+		t.steps -= 2
+		switch handler = t.metamethod(object, eventIndex); {
+		case handler.function() != nil:
+			return object, handler
+		case !handler.IsNil():
+			object, operand = handler, noOperand
+		case table != nil:
+			return Value{}, Value{}
+		default:
+			t.typeError(object, "index", operand)
+		}
+	}
+	t.runtimeError("loop in gettable")
+	return Value{}, Value{}
+}
+
+// get stores object[key] in the stack slot to.
+func (t *Thread) get(object, key Value, to int) (done bool) {
+	v, handler := t.lookup(object, key)
+	if handler.IsNil() {
+		t.stack[to] = v
+		return true
+	}
+	t.startMetamethod(destination{at: int32(to), want: 1}, handler, v, key)
+	return false
+}
+
+// index returns object[key] to a Native.
+func (t *Thread) index(object, key Value) Value {
+	v, handler := t.lookup(object, key)
+	if handler.IsNil() {
+		return v
+	}
+	return t.Call(handler, v, key)
+}
+
+// set assigns v to object[key].
+func (t *Thread) set(object, key, v Value) (done bool) {
+	operand := 0
+	for range maxChain {
+		t.steps -= 2
+		table, handler := object.Table(), t.metamethod(object, eventNewIndex)
+		switch {
+		case table != nil && (handler.IsNil() || !table.Get(key).IsNil()):
+			t.rawSet(table, key, v)
+			return true
+		case handler.IsNil():
+			t.typeError(object, "index", operand)
+		case handler.function() != nil:
+			t.spendOn(key)
+			t.startMetamethod(destination{}, handler, object, key, v)
+			return false
+		}
+		object, operand = handler, noOperand
+	}
+	t.runtimeError("loop in settable")
+	return true
+}
+
+// rawSet is Set for a key that a script has chosen.
+func (t *Thread) rawSet(table *Table, key, v Value) {
+	if key.IsNil() {
+		t.runtimeError("table index is nil")
+	} else if key.isNumber() && !rawEqual(key, key) {
+		t.runtimeError("table index is NaN")
+	}
+	t.spendOn(key)
+	t.Set(table, key, v)
+}
+
+// arithmetic handles operands that are not both numbers.
+func (t *Thread) arithmetic(op opcode, x, y Value, to int) {
+	a, xOK := t.toNumber(x)
+	b, yOK := t.toNumber(y)
+	if xOK && yOK {
+		t.stack[to] = Number(calculate(op, a, b))
+		return
+	}
+	handler := t.eitherMetamethod(x, y, eventAdd+event(op-opAdd))
+	switch {
+	case !handler.IsNil():
+		t.startMetamethod(destination{at: int32(to), want: 1}, handler, x, y)
+	case xOK:
+		t.typeError(y, "perform arithmetic on", 1)
+	default:
+		t.typeError(x, "perform arithmetic on", 0)
+	}
+}
+
+// length stores #v in the stack slot to.
+func (t *Thread) length(v Value, to int) (done bool) {
+	if s := v.str(); s != nil {
+		t.stack[to] = Int(len(s.text))
+		return true
+	}
+	if handler := t.metamethod(v, eventLen); !handler.IsNil() {
+		t.startMetamethod(destination{at: int32(to), want: 1}, handler, v, v)
+		return false
+	}
+	if v.Table() == nil {
+		t.typeError(v, "get length of", 0)
+	}
+	t.stack[to] = Int(v.Table().Len())
+	return true
+}
+
+// compare handles operands that are not both numbers. jumpIf is the result for
+// which the instruction's jump is taken.
+func (t *Thread) compare(op opcode, x, y Value, jumpIf bool) (result, done bool) {
+	var handler Value
+	if a, b := x.str(), y.str(); a != nil && b != nil {
+		t.SpendBytes(min(len(a.text), len(b.text)))
+		switch op {
+		case opEqual:
+			return a.text == b.text, true
+		case opLess:
+			return a.text < b.text, true
+		}
+		return a.text <= b.text, true
+	}
+	switch op {
+	case opEqual:
+		if k := x.Kind(); x == y || k != y.Kind() || k != KindTable && k != KindUserdata {
+			return x == y, true
+		}
+		if handler = t.metamethod(x, eventEqual); handler.IsNil() || !rawEqual(handler, t.metamethod(y, eventEqual)) {
+			return false, true
+		}
+	case opLess:
+		handler = t.eitherMetamethod(x, y, eventLess)
+	default:
+		if handler = t.eitherMetamethod(x, y, eventLessEqual); handler.IsNil() {
+			// Without __le, x <= y is not (y < x).
+			if handler = t.eitherMetamethod(y, x, eventLess); !handler.IsNil() {
+				x, y, jumpIf = y, x, !jumpIf
+			}
+		}
+	}
+	if handler.IsNil() {
+		t.compareError(x, y)
+	}
+	then := thenSkipIfTrue
+	if jumpIf {
+		then = thenSkipIfFalse
+	}
+	t.startMetamethod(destination{want: 1, then: then}, handler, x, y)
+	return false, false
+}
+
+func (t *Thread) compareError(x, y Value) {
+	a, b := x.Kind().String(), y.Kind().String()
+	if a == b {
+		t.runtimeError("attempt to compare two %s values", a)
+	}
+	t.runtimeError("attempt to compare %s with %s", a, b)
+}
+
+// less returns x < y to a Native.
+func (t *Thread) less(x, y Value) bool {
+	if x.isNumber() && y.isNumber() {
+		return x.float() < y.float()
+	}
+	if a, b := x.str(), y.str(); a != nil && b != nil {
+		t.spendOn(x)
+		return a.text < b.text
+	}
+	handler := t.eitherMetamethod(x, y, eventLess)
+	if handler.IsNil() {
+		t.compareError(x, y)
+	}
+	return t.Call(handler, x, y).Truthy()
+}
+
+func isText(v Value) bool { return v.isNumber() || v.str() != nil }
+
+// concat concatenates the stack slots first to last, from right to left, and
+// leaves the result in the first.
+func (t *Thread) concat(first, last int) (done bool) {
+	for last > first {
+		x, y := t.stack[last-1], t.stack[last]
+		if isText(x) && isText(y) {
+			from := last - 1
+			for from > first && isText(t.stack[from-1]) {
+				from--
+			}
+			t.stack[from] = t.join(t.stack[from : last+1])
+			last = from
+			continue
+		}
+		handler := t.eitherMetamethod(x, y, eventConcat)
+		if handler.IsNil() {
+			if !isText(x) {
+				y, last = x, last-1
+			}
+			t.concatError(y, last-first)
+		}
+		t.startMetamethod(destination{at: int32(last - 1), want: 1, then: thenConcat}, handler, x, y)
+		return false
+	}
+	return true
+}
+
+// concatError raises the error for operand i of the current opConcat. The
+// compiler stores the names of all its operands consecutively.
+func (t *Thread) concatError(v Value, i int) {
+	f := t.frameAt(0)
+	if name := f.fn.proto.names[int(f.fn.proto.code[f.pc-1].c)+i]; name != "" {
+		t.runtimeError("attempt to concatenate %s (a %s value)", name, v.Kind())
+	}
+	t.typeError(v, "concatenate", noOperand)
+}
+
+// longString is the length from which a concatenation gets spare capacity.
+const longString = 256
+
+// join concatenates strings and numbers. It overwrites the numbers in parts.
+//
+// Scripts often build a string with s = s .. piece, which would take quadratic
+// time. A long result therefore gets spare capacity, and the next concatenation
+// that starts with it appends in place.
+func (s *State) join(parts []Value) Value {
+	size := 0
+	for i, v := range parts {
+		if v.isNumber() {
+			s.Spend(20)
+			parts[i] = s.String(formatNumber(v.float()))
+		}
+		size += len(parts[i].str().text)
+	}
+	s.Spend(10)
+	var small [longString]byte
+	if size < len(small) {
+		n := 0
+		for _, v := range parts {
+			n += copy(small[n:], v.str().text)
+		}
+		return s.Bytes(small[:n])
+	}
+	b := s.appendBuffer
+	if first := parts[0].str(); first == s.appending && size <= cap(b) {
+		s.alloc(stringSize + size - len(b))
+		s.SpendBytes(size - len(b))
+		parts = parts[1:]
+	} else if len(first.text) > size/2 {
+		b = s.allocBytes(size + size/4)[:0]
+	} else {
+		b = s.allocBytes(size)[:0]
+	}
+	for _, v := range parts {
+		b = append(b, v.str().text...)
+	}
+	result := ownString(b)
+	s.appending, s.appendBuffer = result.str(), b
+	return result
+}

@@ -1,0 +1,473 @@
+package vm
+
+import "slices"
+
+// These limits are LuaJIT's.
+const (
+	maxSyntaxDepth = 200
+	maxLocals      = 200
+)
+
+// Reference is a use of a name that the script does not declare.
+type Reference struct {
+	Line int
+	// Name is a global ("jit"), a field of a global ("io.open"), a method
+	// (":headers"), or a module that is loaded by name ("require ffi").
+	Name string
+}
+
+// parser builds the syntax tree of a chunk.
+type parser struct {
+	lexer
+	function *functionNode
+	scope    []*variable // the visible variables, innermost last
+	first    int         // where the variables of function begin in scope
+	depth    int
+	observe  func(Reference) // may be nil
+}
+
+func (p *parser) refer(name string) {
+	if p.observe != nil {
+		p.observe(Reference{p.lastLine, name})
+	}
+}
+
+func (p *parser) chargeNode() {
+	p.t.Scratch(nodeSize)
+	p.t.Spend(50)
+}
+
+func (p *parser) newExpr(e expr) *expr {
+	p.chargeNode()
+	if e.line == 0 {
+		e.line = p.lastLine
+	}
+	return &e
+}
+
+func (p *parser) accept(t token) bool {
+	if p.token != t {
+		return false
+	}
+	p.next()
+	return true
+}
+
+func (p *parser) expect(t token) {
+	if !p.accept(t) {
+		p.fail("'%s' expected", t)
+	}
+}
+
+// close expects the token that closes a construct that was opened on a line.
+func (p *parser) close(closing, opening token, line int) {
+	if p.token != closing && line != p.line {
+		p.fail("'%s' expected (to close '%s' at line %d)", closing, opening, line)
+	}
+	p.expect(closing)
+}
+
+func (p *parser) name() string {
+	name := p.text
+	p.expect(tokenName)
+	return name
+}
+
+// lookahead returns the token after the current one.
+func (p *parser) lookahead() token {
+	ahead := p.lexer
+	ahead.next()
+	return ahead.token
+}
+
+func (p *parser) descend() {
+	if p.depth++; p.depth > maxSyntaxDepth {
+		p.fail("chunk has too many syntax levels")
+	}
+}
+
+func (p *parser) newVariable(name string) *variable {
+	p.chargeNode()
+	return &variable{name: name, owner: p.function}
+}
+
+// variables reads a list of names. They are not visible until they are declared.
+func (p *parser) variables() []*variable {
+	list := []*variable{p.newVariable(p.name())}
+	for p.accept(",") {
+		list = append(list, p.newVariable(p.name()))
+	}
+	return list
+}
+
+func (p *parser) declare(list ...*variable) {
+	if p.scope = append(p.scope, list...); len(p.scope)-p.first > maxLocals {
+		p.failAt(p.line, "function at line %d has more than %d local variables", p.function.line, maxLocals)
+	}
+}
+
+func (p *parser) resolve(name string) *expr {
+	p.t.Spend(len(p.scope) / 4)
+	for _, v := range slices.Backward(p.scope) {
+		if v.name == name {
+			v.captured = v.captured || v.owner != p.function
+			return p.newExpr(expr{kind: exprLocal, variable: v})
+		}
+	}
+	p.refer(name)
+	return p.newExpr(expr{kind: exprGlobal, text: name})
+}
+
+// parseChunk parses the whole source as the body of a function.
+func (p *parser) parseChunk() *functionNode {
+	p.function = &functionNode{variadic: true}
+	p.next()
+	p.function.body = p.statements()
+	p.function.endLine = p.lastLine
+	p.expect(tokenEOF)
+	return p.function
+}
+
+func (p *parser) atBlockEnd() bool {
+	return p.token == tokenEOF || p.token == "end" || p.token == "else" || p.token == "elseif" || p.token == "until"
+}
+
+// statements parses a block and leaves its variables in scope.
+func (p *parser) statements() []*stmt {
+	p.descend()
+	var list []*stmt
+	for !p.atBlockEnd() {
+		if p.accept(";") {
+			continue
+		}
+		p.chargeNode()
+		s := &stmt{line: p.line}
+		p.statement(s)
+		if list = append(list, s); s.kind == stmtReturn {
+			p.accept(";")
+			break
+		}
+	}
+	p.depth--
+	return list
+}
+
+// block parses a block of s in which the given variables are visible.
+func (p *parser) block(s *stmt, variables ...*variable) {
+	outer := len(p.scope)
+	p.declare(variables...)
+	s.blocks = append(s.blocks, p.statements())
+	p.scope = p.scope[:outer]
+}
+
+func (p *parser) statement(s *stmt) {
+	switch opening := p.token; {
+	case p.accept("if"):
+		s.kind = stmtIf
+		for more := true; more; more = p.accept("elseif") {
+			s.values = append(s.values, p.expression())
+			p.expect("then")
+			p.block(s)
+		}
+		if p.accept("else") {
+			p.block(s)
+		}
+		p.close("end", opening, s.line)
+	case p.accept("while"):
+		s.kind, s.values = stmtWhile, []*expr{p.expression()}
+		p.loopBody(s, opening)
+	case p.accept("do"):
+		s.kind = stmtDo
+		p.block(s)
+		p.close("end", opening, s.line)
+	case p.accept("for"):
+		p.forHeader(s)
+		p.loopBody(s, opening)
+	case p.accept("repeat"):
+		outer := len(p.scope)
+		s.kind, s.blocks = stmtRepeat, [][]*stmt{p.statements()}
+		p.close("until", opening, s.line)
+		s.values = []*expr{p.expression()}
+		p.scope = p.scope[:outer]
+	case p.accept("function"):
+		p.functionStatement(s)
+	case p.accept("local"):
+		p.localStatement(s)
+	case p.accept("return"):
+		if s.kind = stmtReturn; !p.atBlockEnd() && p.token != ";" {
+			s.values = p.expressions()
+		}
+	case p.accept("break"):
+		s.kind = stmtBreak
+	case p.accept("::"):
+		s.kind, s.label = stmtLabel, p.name()
+		p.expect("::")
+	case p.token == tokenName && p.text == "goto" && p.lookahead() == tokenName:
+		p.next()
+		s.kind, s.label = stmtGoto, p.name()
+	default:
+		p.callOrAssignment(s)
+	}
+}
+
+func (p *parser) loopBody(s *stmt, opening token) {
+	p.expect("do")
+	p.block(s, s.variables...)
+	p.close("end", opening, s.line)
+}
+
+func (p *parser) forHeader(s *stmt) {
+	switch s.variables = p.variables(); {
+	case len(s.variables) == 1 && p.accept("="):
+		s.kind, s.values = stmtNumericFor, []*expr{p.expression()}
+		p.expect(",")
+		if s.values = append(s.values, p.expression()); p.accept(",") {
+			s.values = append(s.values, p.expression())
+		} else {
+			s.values = append(s.values, p.newExpr(expr{value: Int(1)}))
+		}
+	case p.accept("in"):
+		s.kind, s.values = stmtGenericFor, p.expressions()
+	default:
+		p.fail("'=' or 'in' expected")
+	}
+}
+
+func (p *parser) functionStatement(s *stmt) {
+	target := p.resolve(p.name())
+	for p.accept(".") {
+		target = p.field(target)
+	}
+	method := p.accept(":")
+	if method {
+		target = p.field(target)
+	}
+	s.kind, s.targets, s.values = stmtAssign, []*expr{target}, []*expr{p.functionBody(s.line, method)}
+}
+
+func (p *parser) localStatement(s *stmt) {
+	if p.accept("function") {
+		s.kind, s.variables = stmtLocalFunction, []*variable{p.newVariable(p.name())}
+		p.declare(s.variables...)
+		s.values = []*expr{p.functionBody(s.line, false)}
+		return
+	}
+	if s.kind, s.variables = stmtLocal, p.variables(); p.accept("=") {
+		s.values = p.expressions()
+	}
+	p.declare(s.variables...)
+}
+
+func (p *parser) callOrAssignment(s *stmt) {
+	e := p.suffixed()
+	if e.kind == exprCall {
+		s.kind, s.values = stmtCall, []*expr{e}
+		return
+	}
+	for s.kind = stmtAssign; ; e = p.suffixed() {
+		if e.kind != exprLocal && e.kind != exprGlobal && e.kind != exprIndex {
+			p.fail("syntax error")
+		}
+		if s.targets = append(s.targets, e); len(s.targets) > maxSyntaxDepth {
+			p.fail("too many variables in an assignment")
+		}
+		if !p.accept(",") {
+			break
+		}
+	}
+	p.expect("=")
+	s.values = p.expressions()
+	s.line = p.lastLine
+}
+
+func (p *parser) functionBody(line int, method bool) *expr {
+	p.chargeNode()
+	f, outer, first := &functionNode{line: line}, p.function, p.first
+	p.function, p.first = f, len(p.scope)
+	if method {
+		f.params = append(f.params, p.newVariable("self"))
+	}
+	p.expect("(")
+	for more := p.token != ")"; more; more = !f.variadic && p.accept(",") {
+		if f.variadic = p.accept("..."); !f.variadic {
+			f.params = append(f.params, p.newVariable(p.name()))
+		}
+	}
+	p.expect(")")
+	p.declare(f.params...)
+	f.body, f.endLine = p.statements(), p.line
+	p.close("end", "function", line)
+	p.function, p.scope, p.first = outer, p.scope[:p.first], first
+	return p.newExpr(expr{kind: exprFunction, function: f})
+}
+
+func (p *parser) expressions() []*expr {
+	list := []*expr{p.expression()}
+	for p.accept(",") {
+		list = append(list, p.expression())
+	}
+	return list
+}
+
+func (p *parser) expression() *expr { return p.operation(0) }
+
+const unaryPrecedence = 7
+
+// precedence returns how tightly a binary operator binds, or 0 for other tokens.
+func precedence(t token) int {
+	switch t {
+	case "or":
+		return 1
+	case "and":
+		return 2
+	case "<", ">", "<=", ">=", "~=", "==":
+		return 3
+	case "..":
+		return 4
+	case "+", "-":
+		return 5
+	case "*", "/", "%":
+		return 6
+	case "^":
+		return 8
+	}
+	return 0
+}
+
+// operation parses an expression whose operators bind tighter than floor.
+func (p *parser) operation(floor int) *expr {
+	p.descend()
+	var e *expr
+	if operator := p.token; p.accept("not") || p.accept("-") || p.accept("#") {
+		e = p.operation(unaryPrecedence)
+		if operator == "-" && e.value.isNumber() {
+			e.value = Number(-e.value.float())
+		} else {
+			e = p.newExpr(expr{kind: exprUnary, operator: operator, left: e})
+		}
+	} else {
+		e = p.operand()
+	}
+	for operator := p.token; precedence(operator) > floor; operator = p.token {
+		p.next()
+		level := precedence(operator)
+		if operator == ".." || operator == "^" { // These associate to the right.
+			level--
+		}
+		e = p.newExpr(expr{kind: exprBinary, operator: operator, left: e, right: p.operation(level)})
+	}
+	p.depth--
+	return e
+}
+
+func (p *parser) operand() *expr {
+	var e expr
+	switch line := p.line; p.token {
+	case "nil":
+	case "true", "false":
+		e.value = Bool(p.token == "true")
+	case tokenNumber:
+		e.value = Number(p.number)
+	case tokenString:
+		e.kind, e.text = exprString, p.text
+	case "...":
+		if e.kind = exprVarargs; !p.function.variadic {
+			p.fail("cannot use '...' outside a vararg function")
+		}
+	case "{":
+		return p.constructor()
+	case "function":
+		p.next()
+		return p.functionBody(line, false)
+	default:
+		return p.suffixed()
+	}
+	p.next()
+	return p.newExpr(e)
+}
+
+// key reads a name that is used as a string.
+func (p *parser) key() *expr { return p.newExpr(expr{kind: exprString, text: p.name()}) }
+
+func (p *parser) field(object *expr) *expr {
+	key := p.key()
+	if object.kind == exprGlobal && p.observe != nil {
+		p.refer(object.text + "." + key.text)
+	}
+	return p.newExpr(expr{kind: exprIndex, left: object, right: key})
+}
+
+// suffixed parses a name or a parenthesized expression, and the indexes and
+// calls that follow it.
+func (p *parser) suffixed() *expr {
+	var e *expr
+	switch line := p.line; {
+	case p.token == tokenName:
+		e = p.resolve(p.name())
+	case p.accept("("):
+		e = p.newExpr(expr{kind: exprParen, left: p.expression()})
+		p.close(")", "(", line)
+	default:
+		p.fail("unexpected symbol")
+	}
+	for {
+		switch {
+		case p.accept("."):
+			e = p.field(e)
+		case p.accept("["):
+			e = p.newExpr(expr{kind: exprIndex, left: e, right: p.expression()})
+			p.expect("]")
+		case p.accept(":"):
+			method := p.key()
+			p.refer(":" + method.text)
+			e = p.call(e, method)
+		case p.token == "(", p.token == "{", p.token == tokenString:
+			e = p.call(e, nil)
+		default:
+			return e
+		}
+	}
+}
+
+func (p *parser) call(callee, method *expr) *expr {
+	e := p.newExpr(expr{kind: exprCall, line: p.line, left: callee, right: method})
+	switch p.token {
+	case "(":
+		if p.line != p.lastLine {
+			p.fail("ambiguous syntax (function call x new statement)")
+		}
+		if p.next(); p.token != ")" {
+			e.list = p.expressions()
+		}
+		p.close(")", "(", e.line)
+	case "{", tokenString:
+		e.list = []*expr{p.operand()}
+	default:
+		p.fail("function arguments expected")
+	}
+	if callee.kind == exprGlobal && callee.text == "require" && len(e.list) > 0 && e.list[0].kind == exprString {
+		p.refer("require " + e.list[0].text)
+	}
+	return e
+}
+
+func (p *parser) constructor() *expr {
+	e := p.newExpr(expr{kind: exprTable, line: p.line})
+	p.expect("{")
+	for p.token != "}" {
+		var key *expr
+		if p.accept("[") {
+			key = p.expression()
+			p.expect("]")
+			p.expect("=")
+		} else if p.token == tokenName && p.lookahead() == "=" {
+			key = p.key()
+			p.next()
+		}
+		if e.list = append(e.list, key, p.expression()); !p.accept(",") && !p.accept(";") {
+			break
+		}
+	}
+	p.close("}", "{", e.line)
+	return e
+}

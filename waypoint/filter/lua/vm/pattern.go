@@ -1,0 +1,364 @@
+package vm
+
+import "strings"
+
+// matcher matches a pattern against a string (Lua 5.1 manual, section 5.4.1,
+// plus %f and %g). Backtracking is charged as steps, so a pattern that takes
+// exponential time aborts the task.
+type matcher struct {
+	t             *Thread
+	text, pattern string
+	depth         int
+	open          int // how many captures have been opened
+	work          int // comparisons that have not been charged yet
+	captures      [maxCaptures]span
+}
+
+// These limits are LuaJIT's. Exceeding them is an ordinary error.
+const (
+	maxCaptures   = 32
+	maxMatchDepth = 200
+)
+
+// span is the extent of a capture.
+type span struct{ from, to int }
+
+// Special values of span.to.
+const (
+	unfinished = -1
+	position   = -2 // "()"
+)
+
+// noMatch is returned instead of the end of a match.
+const noMatch = -1
+
+// at matches the pattern at position s and returns the end of the match.
+func (p *matcher) at(s int) int {
+	p.open, p.depth = 0, 0
+	return p.match(s, 0)
+}
+
+// match matches the pattern from i on against the text from s on.
+func (p *matcher) match(s, i int) int {
+	if p.depth++; p.depth > maxMatchDepth {
+		p.t.Errorf("pattern too complex")
+	}
+	s = p.items(s, i)
+	p.depth--
+	return s
+}
+
+func (p *matcher) items(s, i int) int {
+	for s != noMatch && i < len(p.pattern) {
+		p.spend(2)
+		switch rest := p.pattern[i:]; {
+		case strings.HasPrefix(rest, "()"):
+			return p.openCapture(s, i+2, position)
+		case rest[0] == '(':
+			return p.openCapture(s, i+1, unfinished)
+		case rest[0] == ')':
+			return p.closeCapture(s, i+1)
+		case rest == "$":
+			if s < len(p.text) {
+				return noMatch
+			}
+			return s
+		case len(rest) > 1 && rest[0] == '%' && (rest[1] == 'b' || rest[1] == 'f' || isDigit(rest[1])):
+			s, i = p.special(s, i)
+			continue
+		}
+		next := p.classEnd(i)
+		p.spend((next - i) / 4)
+		class, repeat := p.pattern[i:next], byte(0)
+		if next < len(p.pattern) {
+			repeat = p.pattern[next]
+		}
+		switch matches := p.matches(s, class); {
+		case repeat == '*', repeat == '+' && matches:
+			return p.longest(s, class, next+1, repeat == '+')
+		case repeat == '-':
+			return p.shortest(s, class, next+1)
+		case repeat == '?':
+			if matches {
+				if end := p.match(s+1, next+1); end != noMatch {
+					return end
+				}
+			}
+			i = next + 1
+		case matches:
+			s, i = s+1, next
+		default:
+			return noMatch
+		}
+	}
+	return s
+}
+
+// longest matches a greedy repetition of class, followed by the pattern from i on.
+func (p *matcher) longest(s int, class string, i int, atLeastOne bool) int {
+	end := s
+	for p.matches(end, class) {
+		p.spend(1 + len(class)/4)
+		end++
+	}
+	if atLeastOne {
+		s++
+	}
+	for ; end >= s; end-- {
+		if all := p.match(end, i); all != noMatch {
+			return all
+		}
+	}
+	return noMatch
+}
+
+// shortest is like longest for a lazy repetition.
+func (p *matcher) shortest(s int, class string, i int) int {
+	for ; ; s++ {
+		p.spend(1 + len(class)/4)
+		if all := p.match(s, i); all != noMatch || !p.matches(s, class) {
+			return all
+		}
+	}
+}
+
+func (p *matcher) openCapture(s, i, kind int) int {
+	if p.open == maxCaptures {
+		p.t.Errorf("too many captures")
+	}
+	p.captures[p.open] = span{s, kind}
+	p.open++
+	end := p.match(s, i)
+	if end == noMatch {
+		p.open--
+	}
+	return end
+}
+
+func (p *matcher) closeCapture(s, i int) int {
+	for k := p.open - 1; k >= 0; k-- {
+		if c := &p.captures[k]; c.to == unfinished {
+			c.to = s
+			end := p.match(s, i)
+			if end == noMatch {
+				c.to = unfinished
+			}
+			return end
+		}
+	}
+	p.t.Errorf("invalid pattern capture")
+	return noMatch
+}
+
+// special matches the %b, %f or back reference at i. It returns the next
+// positions in the text and in the pattern.
+func (p *matcher) special(s, i int) (end, next int) {
+	switch rest := p.pattern[i+2:]; p.pattern[i+1] {
+	case 'b':
+		if len(rest) < 2 {
+			p.t.Errorf("unbalanced pattern")
+		}
+		return p.balanced(s, rest[0], rest[1]), i + 4
+	case 'f':
+		if !strings.HasPrefix(rest, "[") {
+			p.t.Errorf("missing '[' after '%%f' in pattern")
+		}
+		next = p.classEnd(i + 2)
+		if set := p.pattern[i+2 : next]; inSet(p.byteAt(s-1), set) || !inSet(p.byteAt(s), set) {
+			return noMatch, next
+		}
+		return s, next
+	}
+	k := int(p.pattern[i+1]) - '1'
+	if k < 0 || k >= p.open || p.captures[k].to < 0 {
+		p.t.Errorf("invalid capture index")
+	}
+	again := p.text[p.captures[k].from:p.captures[k].to]
+	p.spend(len(again) / 16)
+	if !strings.HasPrefix(p.text[s:], again) {
+		return noMatch, i + 2
+	}
+	return s + len(again), i + 2
+}
+
+// byteAt returns 0 for a position outside of the text.
+func (p *matcher) byteAt(s int) byte {
+	if s < 0 || s >= len(p.text) {
+		return 0
+	}
+	return p.text[s]
+}
+
+func (p *matcher) balanced(s int, opens, closes byte) int {
+	if s >= len(p.text) || p.text[s] != opens {
+		return noMatch
+	}
+	for depth, end := 1, s+1; end < len(p.text); end++ {
+		p.spend(1)
+		switch p.text[end] {
+		case closes:
+			if depth--; depth == 0 {
+				return end + 1
+			}
+		case opens:
+			depth++
+		}
+	}
+	return noMatch
+}
+
+// classEnd returns the end of the character, escape or set that starts at i.
+func (p *matcher) classEnd(i int) int {
+	switch p.pattern[i] {
+	case '%':
+		if i+1 == len(p.pattern) {
+			p.t.Errorf("malformed pattern (ends with '%%')")
+		}
+		return i + 2
+	case '[':
+		if i++; i < len(p.pattern) && p.pattern[i] == '^' {
+			i++
+		}
+		for first := i; i < len(p.pattern); i++ {
+			if p.pattern[i] == ']' && i > first {
+				return i + 1
+			}
+			if p.pattern[i] == '%' {
+				i++
+			}
+		}
+		p.t.Errorf("malformed pattern (missing ']')")
+	}
+	return i + 1
+}
+
+// matches reports whether the text has a character of the class at s.
+func (p *matcher) matches(s int, class string) bool {
+	if s >= len(p.text) {
+		return false
+	}
+	switch c := p.text[s]; class[0] {
+	case '.':
+		return true
+	case '%':
+		return inClass(c, class[1])
+	case '[':
+		return inSet(c, class)
+	default:
+		return c == class[0]
+	}
+}
+
+// inSet reports whether c is in a set, which includes its brackets.
+func inSet(c byte, set string) bool {
+	set, negated := strings.CutPrefix(set[1:len(set)-1], "^")
+	for set != "" {
+		found, n := set[0] == c, 1
+		if set[0] == '%' && len(set) > 1 {
+			found, n = inClass(c, set[1]), 2
+		} else if len(set) > 2 && set[1] == '-' {
+			found, n = set[0] <= c && c <= set[2], 3
+		}
+		if found {
+			return !negated
+		}
+		set = set[n:]
+	}
+	return negated
+}
+
+// inClass reports whether c is in the class that a letter after % names. An
+// uppercase letter negates the class.
+func inClass(c, class byte) bool {
+	visible := c > ' ' && c < 0x7f
+	var found bool
+	switch lower(class) {
+	case 'a':
+		found = isLetter(c)
+	case 'c':
+		found = c < ' ' || c == 0x7f
+	case 'd':
+		found = isDigit(c)
+	case 'g':
+		found = visible
+	case 'l':
+		found = c != upper(c)
+	case 'p':
+		found = visible && !isLetter(c) && !isDigit(c)
+	case 's':
+		found = isSpace(c)
+	case 'u':
+		found = c != lower(c)
+	case 'w':
+		found = isLetter(c) || isDigit(c)
+	case 'x':
+		found = isHex(c)
+	case 'z':
+		found = c == 0
+	default:
+		return c == class
+	}
+	return found == (class == lower(class))
+}
+
+// capture returns capture k, counted from 0, of the match from s to end. If the
+// pattern has no captures, the whole match is capture 0.
+func (p *matcher) capture(k, s, end int) Value {
+	switch {
+	case k == 0 && p.open == 0:
+		return p.t.String(p.text[s:end])
+	case k >= p.open:
+		p.t.Errorf("invalid capture index")
+	case p.captures[k].to == unfinished:
+		p.t.Errorf("unfinished capture")
+	case p.captures[k].to == position:
+		return Int(p.captures[k].from + 1)
+	}
+	return p.t.String(p.text[p.captures[k].from:p.captures[k].to])
+}
+
+// push pushes the first n captures.
+func (p *matcher) push(n, s, end int) int {
+	for k := range n {
+		p.t.Push(p.capture(k, s, end))
+	}
+	return n
+}
+
+// spend charges n comparisons, two of which cost one step.
+func (p *matcher) spend(n int) {
+	p.work += n
+	p.t.Spend(p.work / 2)
+	p.work %= 2
+}
+
+// search finds the first match at or after s, or only at s if it is anchored.
+func (p *matcher) search(s int, anchored bool) (from, end int) {
+	literal := p.firstLiteral()
+	for ; s <= len(p.text); s++ {
+		if literal >= 0 && !anchored {
+			skip := strings.IndexByte(p.text[s:], byte(literal))
+			if skip < 0 {
+				p.t.SpendBytes(len(p.text) - s)
+				break
+			}
+			p.t.SpendBytes(skip)
+			s += skip
+		}
+		if end = p.at(s); end != noMatch || anchored {
+			return s, end
+		}
+	}
+	return 0, noMatch
+}
+
+// firstLiteral returns the byte that every match starts with, or -1.
+func (p *matcher) firstLiteral() int {
+	if p.pattern == "" || strings.IndexByte(patternSpecials+")", p.pattern[0]) >= 0 ||
+		len(p.pattern) > 1 && strings.IndexByte("*?-", p.pattern[1]) >= 0 {
+		return -1
+	}
+	return int(p.pattern[0])
+}
+
+const patternSpecials = "^$*+?.([%-"

@@ -1,0 +1,205 @@
+package vm
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+)
+
+// The errors that abort a task. Scripts cannot catch them.
+var (
+	ErrSteps    = errors.New("the script exceeded its limit of execution steps")
+	ErrMemory   = errors.New("the script exceeded the available memory")
+	ErrNesting  = errors.New("the script nested coroutines or library callbacks too deeply")
+	ErrInternal = errors.New("internal error in the Lua interpreter")
+)
+
+// Error is an error that a script raised or caused, or the reason why its task
+// was aborted.
+type Error struct {
+	// Aborted is the argument of Abort, or nil for an error that scripts can
+	// catch.
+	Aborted error
+	// Unsupported reports that the script used a feature of LuaJIT that this
+	// interpreter does not provide.
+	Unsupported bool
+
+	value Value
+	where string // the position in the script at which the task was aborted
+}
+
+// Error returns the message. It is safe to call without the state's lock.
+func (e *Error) Error() string {
+	if e.Aborted != nil {
+		return e.where + e.Aborted.Error()
+	}
+	if text, ok := e.value.Text(); ok {
+		return text
+	}
+	return fmt.Sprintf("(error object is a %s value)", e.value.Kind())
+}
+
+// Unwrap returns e.Aborted.
+func (e *Error) Unwrap() error { return e.Aborted }
+
+// Abort ends the running task with an error that scripts cannot catch.
+func Abort(reason error) { panic(&Error{Aborted: reason}) }
+
+// State is a set of Lua globals together with the tasks that run on them.
+//
+// A State is not safe for concurrent use. Callers hold its lock while they use
+// the state or any of its values. Tasks interleave only where one of them
+// yields or calls [Thread.Wait].
+type State struct {
+	sync.Mutex
+	account
+
+	// Registry keeps values that only the host refers to.
+	Registry *Table
+	// Print receives the output of print and io.write. It may be nil.
+	Print func(t *Thread, text string)
+
+	globals  *Table
+	typeMeta [kindCell]*Table  // the metatables that all values of a type share
+	events   [eventCount]Value // the names of metamethods
+	chars    [256]*str         // strings of one byte
+	random   *rand.PCG
+
+	// These fields belong to the task that is running.
+	current *Thread // nil if no task is running
+	steps   int     // what the task may still spend
+	depth   int     // how many interpreter loops are on the Go stack
+
+	tasks *Thread // the list of open tasks
+	spare *Thread // a closed task, for reuse
+	gray  []Value // for reuse by measure
+
+	// appending is the result of the last long concatenation, and appendBuffer
+	// is its memory. See join.
+	appending    *str
+	appendBuffer []byte
+}
+
+// New returns a State with the standard library. It reserves its memory from
+// budget, starting with its first task.
+func New(budget Budget) *State {
+	s := &State{account: account{budget: budget}, random: rand.NewPCG(rand.Uint64(), rand.Uint64())}
+	s.globals, s.Registry = s.NewTable(0, 48), s.NewTable(0, 0)
+	for e := range eventCount {
+		s.events[e] = s.String(e.String())
+	}
+	s.openLibraries()
+	return s
+}
+
+// Globals returns the table of global variables.
+func (s *State) Globals() *Table { return s.globals }
+
+// Close releases the state's reservation. All its tasks must be closed.
+func (s *State) Close() { s.reserve(0) }
+
+// bytesPerStep is how many bytes can be copied or compared in about the time of
+// one instruction.
+const bytesPerStep = 32
+
+// Spend charges n steps to the running task, and aborts it if it has none left.
+func (s *State) Spend(n int) {
+	if s.steps -= n; s.steps < 0 && s.current != nil {
+		Abort(ErrSteps)
+	}
+}
+
+// SpendBytes charges the steps for copying or comparing n bytes.
+func (s *State) SpendBytes(n int) { s.Spend(n / bytesPerStep) }
+
+// spendOn charges the steps for comparing v with another value.
+func (s *State) spendOn(v Value) {
+	if o := v.str(); o != nil {
+		s.SpendBytes(len(o.text))
+	}
+}
+
+// Grant lets the running task spend n more steps.
+func (s *State) Grant(n int) { s.steps += n }
+
+// NewTask returns a thread on which the host can run a function. host is
+// available to natives through [Thread.Host]. The caller must close the task.
+func (s *State) NewTask(host any) *Thread {
+	t := s.spare
+	if s.spare = nil; t == nil {
+		t = &Thread{State: s}
+		t.task = t
+	}
+	t.host, t.status, t.nextTask = host, suspended, s.tasks
+	if s.tasks != nil {
+		s.tasks.previousTask = t
+	}
+	s.tasks = t
+	return t
+}
+
+// Host returns the argument of NewTask for the task that t is running in.
+func (t *Thread) Host() any { return t.task.host }
+
+// IsTask reports whether t is a task rather than a coroutine of the script.
+func (t *Thread) IsTask() bool { return t.task == t }
+
+// Resume starts a task or continues it after a yield, and lets it spend the
+// given number of steps. push pushes the function and its arguments the first
+// time, and the results of the yield afterwards. Resume reports whether the
+// task has yielded. The error is always an *Error.
+func (t *Thread) Resume(steps int, push func(*Thread)) (yielded bool, _ error) {
+	s := t.State
+	s.steps, s.depth = steps, 0
+	t.allocated -= s.total
+	err := t.resume(func() { push(t) })
+	t.allocated += s.total
+	if err != nil {
+		if err.Aborted != nil && err.where == "" {
+			err.where = t.position()
+		}
+		return false, err
+	}
+	return t.status == suspended, nil
+}
+
+// Wait unlocks the state while f runs, so that other tasks can use it. f must
+// not use the state or its values.
+func (t *Thread) Wait(f func()) {
+	s := t.State
+	steps, depth := s.steps, s.depth
+	t.task.allocated += s.total
+	s.current = nil
+	s.Unlock()
+	defer func() {
+		s.Lock()
+		s.current, s.steps, s.depth = t, steps, depth
+		t.task.allocated -= s.total
+	}()
+	f()
+}
+
+// CloseTask ends a task and releases the memory that only it was using.
+func (s *State) CloseTask(t *Thread) {
+	if t.nextTask != nil {
+		t.nextTask.previousTask = t.previousTask
+	}
+	if t.previousTask != nil {
+		t.previousTask.nextTask = t.nextTask
+	} else {
+		s.tasks = t.nextTask
+	}
+	s.finished += t.allocated
+	stack, frames, reusable := t.stack, t.frames[:cap(t.frames)], !t.exposed
+	*t = Thread{State: s, task: t, status: dead}
+	if reusable && len(stack) <= 256 && len(frames) <= 32 {
+		clear(stack)
+		clear(frames)
+		t.stack, t.frames, s.spare = stack, frames[:0], t
+	}
+	if s.finished > max(s.live/4, slack) || s.reserved == 0 {
+		s.measure()
+		s.reserveFor(s.live) // If this fails, so does the next task that allocates.
+	}
+}

@@ -1,0 +1,313 @@
+package vm
+
+import (
+	"hash/maphash"
+	"math/bits"
+)
+
+// Table is a Lua table.
+//
+// The keys 1 to len(array) are stored in array, whose last element is never
+// nil. All other keys are stored in entries, in insertion order. The key
+// len(array)+1 never has a value, so len(array) is always a valid length.
+type Table struct {
+	array []Value
+	// entries keeps the key of a removed value until the next rehash, so that
+	// a traversal can continue from it.
+	entries []entry
+	// index is an open-addressing hash table of positions in entries, plus
+	// one. It is nil if entries is short enough for a linear search.
+	index   []int32
+	meta    *Table
+	numeric int32 // how many keys in entries are numbers
+	mark    uint32
+}
+
+type entry struct {
+	key, value Value
+	hash       uint32
+}
+
+// maxLinear is the largest number of entries that are searched without an index.
+const maxLinear = 8
+
+// NewTable returns an empty table with capacity for the given number of array
+// elements and other entries.
+func (s *State) NewTable(array, entries int) *Table {
+	s.alloc(tableSize + array*valueSize + entriesSize(entries))
+	s.SpendBytes(array*valueSize + entries*entrySize)
+	t := &Table{}
+	if array > 0 {
+		t.array = make([]Value, 0, array)
+	}
+	if entries > 0 {
+		t.rehash(entries)
+	}
+	return t
+}
+
+func indexLen(entries int) int {
+	if entries <= maxLinear {
+		return 0
+	}
+	return 1 << bits.Len(uint(entries+entries/2))
+}
+
+func entriesSize(entries int) int { return entries*entrySize + 4*indexLen(entries) }
+
+func hashOf(key Value) uint32 {
+	if s := key.str(); s != nil {
+		return s.hashed()
+	}
+	if key.isNumber() && key.float() == 0 {
+		return 0 // 0 and -0 are the same key.
+	}
+	return uint32(maphash.Comparable(hashSeed, key.n^uint64(uintptr(key.p))))
+}
+
+// find returns the position of key in entries, or -1.
+func (t *Table) find(key Value, hash uint32) int {
+	if t.index == nil {
+		for i := range t.entries {
+			if e := &t.entries[i]; e.hash == hash && rawEqual(e.key, key) {
+				return i
+			}
+		}
+		return -1
+	}
+	mask := uint32(len(t.index) - 1)
+	for slot := hash & mask; t.index[slot] != 0; slot = (slot + 1) & mask {
+		i := int(t.index[slot] - 1)
+		if e := &t.entries[i]; e.hash == hash && rawEqual(e.key, key) {
+			return i
+		}
+	}
+	return -1
+}
+
+// arrayIndex returns the position in an array of the given length that key
+// refers to.
+func arrayIndex(key Value, length int) (int, bool) {
+	i := int(key.float())
+	return i - 1, key.isNumber() && float64(i) == key.float() && uint(i-1) < uint(length)
+}
+
+// Len returns the result of the length operator, without metamethods.
+func (t *Table) Len() int { return len(t.array) }
+
+// Get returns the value of key, without metamethods.
+func (t *Table) Get(key Value) Value {
+	if i, ok := arrayIndex(key, len(t.array)); ok {
+		return t.array[i]
+	}
+	if len(t.entries) > 0 {
+		if i := t.find(key, hashOf(key)); i >= 0 {
+			return t.entries[i].value
+		}
+	}
+	return Value{}
+}
+
+// Field returns the value of a string key, without metamethods.
+func (t *Table) Field(name string) Value { return t.Get((&str{text: name}).value()) }
+
+// Next returns the entry that follows key in a traversal, which starts with the
+// key nil. At the end it returns a nil key. It raises an error if key is not in
+// the table.
+func (t *Thread) Next(table *Table, key Value) (next, value Value) {
+	position := 0 // counts through array and then through entries
+	if i, ok := arrayIndex(key, len(table.array)); ok {
+		position = i + 1
+	} else if !key.IsNil() {
+		t.spendOn(key)
+		i := table.find(key, hashOf(key))
+		// The array shrinks when a traversal removes its last element.
+		if _, trimmed := arrayIndex(key, cap(table.array)); i < 0 && !trimmed {
+			t.Errorf("invalid key to 'next'")
+		}
+		position = len(table.array) + i + 1
+	}
+	for ; position < len(table.array); position++ {
+		if v := table.array[position]; !v.IsNil() {
+			return Int(position + 1), v
+		}
+		t.steps--
+	}
+	for i := position - len(table.array); i < len(table.entries); i++ {
+		if e := &table.entries[i]; !e.value.IsNil() {
+			return e.key, e.value
+		}
+		t.steps--
+	}
+	return Value{}, Value{}
+}
+
+// SetField sets the value of a string key, without metamethods.
+func (s *State) SetField(t *Table, name string, v Value) { s.Set(t, s.String(name), v) }
+
+// Append sets the element that follows the last one.
+func (s *State) Append(t *Table, v Value) { s.Set(t, Int(len(t.array)+1), v) }
+
+// Set sets the value of key, without metamethods. The key must not be nil or
+// NaN.
+func (s *State) Set(t *Table, key, v Value) {
+	// Growing can move keys between the two parts, and counting the memory can
+	// clear weak entries, so the search starts again afterwards.
+	for {
+		i, ok := arrayIndex(key, len(t.array)+1)
+		switch {
+		case ok && i < len(t.array):
+			t.array[i] = v
+			t.trim()
+			return
+		case ok && v.IsNil():
+			return
+		case ok && i == cap(t.array):
+			s.growArray(t)
+			continue
+		case ok:
+			t.array = append(t.array, v)
+			if t.numeric > 0 {
+				t.take(key)
+				s.absorb(t)
+			}
+			return
+		}
+		hash := hashOf(key)
+		switch i := t.find(key, hash); {
+		case i >= 0:
+			t.entries[i].value = v
+		case v.IsNil():
+		case len(t.entries) == cap(t.entries):
+			s.growEntries(t, 1)
+			continue
+		default:
+			t.insert(entry{key, v, hash})
+		}
+		return
+	}
+}
+
+// setItem sets element i of a table that is being constructed. Preceding nils
+// stay in the array, so that #{1, nil, 3} is 3 as in LuaJIT.
+func (s *State) setItem(t *Table, i int, v Value) {
+	if i > len(t.array) && i <= cap(t.array) && t.numeric == 0 && !v.IsNil() {
+		t.array = t.array[:i]
+	}
+	s.Set(t, Int(i), v)
+}
+
+// setItems is setItem for consecutive elements, starting with element first.
+func (s *State) setItems(t *Table, first int, values []Value) {
+	if n := first - 1 + len(values); n > cap(t.array) {
+		s.resizeArray(t, n)
+	}
+	s.Spend(len(values))
+	for i, v := range values {
+		s.setItem(t, first+i, v)
+	}
+}
+
+// trim removes trailing nils from the array.
+func (t *Table) trim() {
+	n := len(t.array)
+	for n > 0 && t.array[n-1].IsNil() {
+		n--
+	}
+	t.array = t.array[:n]
+}
+
+// take removes a numeric key from entries altogether and returns its value.
+func (t *Table) take(key Value) Value {
+	i := t.find(key, hashOf(key))
+	if i < 0 {
+		return Value{}
+	}
+	v := t.entries[i].value
+	t.entries[i].key, t.entries[i].value = Value{}, Value{}
+	t.numeric--
+	return v
+}
+
+// absorb moves the keys that continue the array from entries into the array. It
+// counts the memory last, because an abort must leave the table consistent.
+func (s *State) absorb(t *Table) {
+	capacity := cap(t.array)
+	for key := Int(len(t.array) + 1); !t.Get(key).IsNil(); key = Int(len(t.array) + 1) {
+		t.array = append(t.array, t.take(key))
+	}
+	if cap(t.array) > capacity {
+		s.alloc(cap(t.array) * valueSize)
+	}
+}
+
+// growArray makes room for one more element. An array that is mostly nil, such
+// as a queue that is consumed from the front, moves to entries instead.
+func (s *State) growArray(t *Table) {
+	used := 0
+	for _, v := range t.array {
+		if !v.IsNil() {
+			used++
+		}
+	}
+	if len(t.array) < 64 || used > len(t.array)/4 {
+		s.resizeArray(t, max(2*len(t.array), 4))
+		return
+	}
+	s.growEntries(t, used)
+	old := t.array
+	t.array = nil
+	for i, v := range old {
+		if key := Int(i + 1); !v.IsNil() {
+			t.insert(entry{key, v, hashOf(key)})
+		}
+	}
+	s.absorb(t)
+}
+
+func (s *State) resizeArray(t *Table, capacity int) {
+	s.alloc(capacity * valueSize)
+	t.array = append(make([]Value, 0, capacity), t.array...)
+}
+
+// growEntries drops removed keys and makes room for at least n more entries.
+func (s *State) growEntries(t *Table, n int) {
+	used := 0
+	for i := range t.entries {
+		if !t.entries[i].value.IsNil() {
+			used++
+		}
+	}
+	capacity := max(2*used, used+n, 4)
+	s.alloc(entriesSize(capacity))
+	t.rehash(capacity)
+}
+
+func (t *Table) rehash(capacity int) {
+	old := t.entries
+	t.entries, t.index, t.numeric = make([]entry, 0, capacity), nil, 0
+	if n := indexLen(capacity); n > 0 {
+		t.index = make([]int32, n)
+	}
+	for _, e := range old {
+		if !e.value.IsNil() {
+			t.insert(e)
+		}
+	}
+}
+
+// insert adds a key that is not in the table. There must be capacity for it.
+func (t *Table) insert(e entry) {
+	t.entries = append(t.entries, e)
+	if e.key.isNumber() {
+		t.numeric++
+	}
+	if t.index != nil {
+		mask := uint32(len(t.index) - 1)
+		slot := e.hash & mask
+		for t.index[slot] != 0 {
+			slot = (slot + 1) & mask
+		}
+		t.index[slot] = int32(len(t.entries))
+	}
+}

@@ -1,0 +1,255 @@
+package vm
+
+import (
+	"hash/maphash"
+	"math"
+	"unsafe"
+)
+
+// Value is a Lua value. The zero Value is nil.
+//
+// A number has p set to the address of numberTag and its bits in n. Any other
+// value has its Kind in n and its object, if any, in p. Unlike an interface,
+// this layout stores a number without allocating.
+type Value struct {
+	p unsafe.Pointer
+	n uint64
+}
+
+// numberTag is never read or written. Only its address is used.
+var numberTag byte
+
+// Kind is the type of a Value.
+type Kind uint8
+
+// The kinds of values. The two Boolean values are separate kinds.
+const (
+	KindNil Kind = iota
+	KindFalse
+	KindTrue
+	KindNumber
+	KindString
+	KindTable
+	KindFunction
+	KindUserdata
+	KindThread
+	kindCell // a captured local variable; scripts never see one
+)
+
+// String returns the name that Lua's type function uses.
+func (k Kind) String() string {
+	return [...]string{
+		"nil", "boolean", "boolean", "number", "string", "table", "function", "userdata", "thread", "cell",
+	}[k]
+}
+
+// Number returns n as a Value.
+func Number(n float64) Value { return Value{unsafe.Pointer(&numberTag), math.Float64bits(n)} }
+
+// Int returns n as a Value.
+func Int(n int) Value { return Number(float64(n)) }
+
+// Bool returns b as a Value.
+func Bool(b bool) Value {
+	if b {
+		return Value{n: uint64(KindTrue)}
+	}
+	return Value{n: uint64(KindFalse)}
+}
+
+// Kind returns the type of v.
+func (v Value) Kind() Kind {
+	if v.isNumber() {
+		return KindNumber
+	}
+	return Kind(v.n)
+}
+
+// IsNil reports whether v is nil.
+func (v Value) IsNil() bool { return v == Value{} }
+
+// Truthy reports whether v is neither nil nor false.
+func (v Value) Truthy() bool { return v.p != nil || v.n == uint64(KindTrue) }
+
+func (v Value) isNumber() bool { return v.p == unsafe.Pointer(&numberTag) }
+func (v Value) float() float64 { return math.Float64frombits(v.n) }
+
+// object returns the object of v if v has kind k, and nil otherwise. All
+// conversions from p go through this check.
+func (v Value) object(k Kind) unsafe.Pointer {
+	if v.n != uint64(k) || v.isNumber() {
+		return nil
+	}
+	return v.p
+}
+
+// Table returns v as a table, or nil if it is not one.
+func (v Value) Table() *Table { return (*Table)(v.object(KindTable)) }
+
+// Userdata returns v as a userdata object, or nil if it is not one.
+func (v Value) Userdata() *Userdata { return (*Userdata)(v.object(KindUserdata)) }
+
+func (v Value) str() *str           { return (*str)(v.object(KindString)) }
+func (v Value) function() *function { return (*function)(v.object(KindFunction)) }
+func (v Value) thread() *Thread     { return (*Thread)(v.object(KindThread)) }
+func (v Value) cell() *cell         { return (*cell)(v.object(kindCell)) }
+
+// Value returns t as a Value.
+func (t *Table) Value() Value { return Value{unsafe.Pointer(t), uint64(KindTable)} }
+
+// Value returns u as a Value.
+func (u *Userdata) Value() Value { return Value{unsafe.Pointer(u), uint64(KindUserdata)} }
+
+func (s *str) value() Value      { return Value{unsafe.Pointer(s), uint64(KindString)} }
+func (f *function) value() Value { return Value{unsafe.Pointer(f), uint64(KindFunction)} }
+func (t *Thread) value() Value   { return Value{unsafe.Pointer(t), uint64(KindThread)} }
+func (c *cell) value() Value     { return Value{unsafe.Pointer(c), uint64(kindCell)} }
+
+// Text returns a string, or a number formatted as Lua does. It returns false
+// for any other value.
+func (v Value) Text() (string, bool) {
+	if s := v.str(); s != nil {
+		return s.text, true
+	}
+	if v.isNumber() {
+		return formatNumber(v.float()), true
+	}
+	return "", false
+}
+
+// Float returns a number, or a string parsed as a number. It returns false for
+// any other value.
+func (v Value) Float() (float64, bool) {
+	if v.isNumber() {
+		return v.float(), true
+	}
+	if s := v.str(); s != nil {
+		return parseNumber(s.text)
+	}
+	return 0, false
+}
+
+// rawEqual compares two values without metamethods.
+func rawEqual(a, b Value) bool {
+	if a.isNumber() {
+		return b.isNumber() && a.float() == b.float()
+	}
+	if a == b {
+		return true
+	}
+	x, y := a.str(), b.str()
+	return x != nil && y != nil && x.text == y.text
+}
+
+// str is a Lua string. Strings are not interned.
+type str struct {
+	text string
+	size int    // the bytes that text keeps alive
+	hash uint32 // 0 until it is needed
+	mark uint32
+}
+
+// hashSeed is random so that clients cannot choose colliding table keys.
+var hashSeed = maphash.MakeSeed()
+
+func hashText(text string) uint32 { return uint32(maphash.String(hashSeed, text)) | 1<<31 }
+
+func (s *str) hashed() uint32 {
+	if s.hash == 0 {
+		s.hash = hashText(s.text)
+	}
+	return s.hash
+}
+
+// shortStr stores a short string in a single allocation.
+type shortStr struct {
+	str
+	bytes [16]byte
+}
+
+// String returns a Lua string with a copy of text. The copy ensures that a
+// substring does not keep a larger, uncounted string alive.
+func (s *State) String(text string) Value {
+	switch {
+	case len(text) == 1:
+		c := &s.chars[text[0]]
+		if *c == nil {
+			*c = s.shortString(text)
+		}
+		return (*c).value()
+	case len(text) <= len(shortStr{}.bytes):
+		return s.shortString(text).value()
+	}
+	b := s.allocBytes(len(text))
+	copy(b, text)
+	return ownString(b)
+}
+
+// Bytes returns a Lua string with a copy of b.
+func (s *State) Bytes(b []byte) Value { return s.String(view(b)) }
+
+func (s *State) shortString(text string) *str {
+	s.alloc(stringSize + len(shortStr{}.bytes))
+	o := &shortStr{}
+	o.text, o.size = view(o.bytes[:copy(o.bytes[:], text)]), len(o.bytes)
+	return &o.str
+}
+
+// allocBytes returns counted memory for a string of n bytes.
+func (s *State) allocBytes(n int) []byte {
+	s.alloc(stringSize + n)
+	s.SpendBytes(n)
+	return make([]byte, n)
+}
+
+// ownString turns b into a Lua string. b must already be counted, and its first
+// len(b) bytes must not change afterwards.
+func ownString(b []byte) Value { return (&str{text: view(b), size: cap(b)}).value() }
+
+// view returns b as a string without copying it.
+func view(b []byte) string { return unsafe.String(unsafe.SliceData(b), len(b)) }
+
+// Native is a function written in Go. It reads its arguments from t, pushes its
+// results and returns their number.
+type Native func(t *Thread) int
+
+// function is a Lua closure or a Native.
+type function struct {
+	proto    *proto // nil for a Native
+	native   Native
+	upvalues []*cell
+	env      *Table
+	mark     uint32
+}
+
+// cell holds a local variable that a closure has captured.
+type cell struct {
+	v    Value
+	mark uint32
+}
+
+// Function returns f as a Lua function. A Go closure must list the Lua values
+// that it refers to in keep, so that their memory stays counted.
+func (s *State) Function(f Native, keep ...Value) Value {
+	s.alloc(functionSize + nativeSize + len(keep)*(8+cellSize))
+	fn := &function{native: f, env: s.globals}
+	for _, v := range keep {
+		fn.upvalues = append(fn.upvalues, &cell{v: v})
+	}
+	return fn.value()
+}
+
+// Userdata is an object of the host.
+type Userdata struct {
+	Data any
+	Meta *Table
+	// Size is the memory that Data keeps alive, in bytes.
+	Size int
+	mark uint32
+}
+
+// NewUserdata returns an object for data, which keeps size bytes alive.
+func (s *State) NewUserdata(data any, meta *Table, size int) *Userdata {
+	s.alloc(userdataSize + size)
+	return &Userdata{Data: data, Meta: meta, Size: size}
+}
