@@ -22,7 +22,7 @@ func TestMain(m *testing.M) { beside.Main(m) }
 
 type object = map[string]any
 
-// scriptCase is one of testdata/scripts.yaml. Without requests it gets one, GET /.
+// scriptCase is an entry of testdata/scripts.yaml. Its default request is GET /.
 type scriptCase struct {
 	Name     string   `json:"name"`
 	Script   string   `json:"script"`
@@ -51,7 +51,7 @@ func configure(r *mesh.Resources, service string, cases []scriptCase) {
 	rc["virtual_hosts"] = hosts
 }
 
-// service is what scripts call.
+// service is the server that scripts call.
 func service(w http.ResponseWriter, r *http.Request) {
 	switch r.URL.Path {
 	case "/deny":
@@ -69,7 +69,7 @@ func service(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// language makes a case of each expression that the filter's own tests hold it to.
+// language returns a case for each expression in the filter's language.txt.
 func language(t *testing.T) (cases []scriptCase) {
 	t.Helper()
 	read := func(name string) string {

@@ -471,3 +471,41 @@
       error("afterwards")
     end
   requests: [POST / secret]
+- name: a call with a response of 3 MiB
+  script: |
+    function envoy_on_request(handle)
+      local sent = ("x"):rep(3 * 1024 * 1024)
+      local headers, body = handle:httpCall("service", {[":method"] = "POST", [":path"] = "/echo", [":authority"] = "service"}, sent, 30000)
+      handle:headers():add("x-got", headers[":status"] .. " " .. #body)
+    end
+- name: a handle is invalid after its call
+  script: |
+    local saved
+    function envoy_on_request(handle) saved = handle end
+    function envoy_on_response(handle)
+      handle:headers():add("x-valid", tostring((pcall(saved.headers, saved))))
+    end
+- name: a call inside pcall
+  script: |
+    function envoy_on_request(handle)
+      local ok, headers = pcall(handle.httpCall, handle, "service", {[":method"] = "GET", [":path"] = "/deny", [":authority"] = "service"}, "", 5000)
+      handle:headers():add("x-got", tostring(ok) .. " " .. headers[":status"])
+    end
+- name: chunks through a helper function
+  script: |
+    local function size(handle)
+      local n, nextChunk = 0, handle:bodyChunks()
+      while true do
+        local chunk = nextChunk()
+        if not chunk then return n end
+        n = n + chunk:length()
+      end
+    end
+    function envoy_on_request(handle)
+      local n = size(handle)
+      handle:streamInfo():dynamicMetadata():set("audit", "size", n)
+    end
+    function envoy_on_response(handle)
+      handle:headers():add("x-size", handle:streamInfo():dynamicMetadata():get("audit").size)
+    end
+  requests: [GET /, POST / hello]

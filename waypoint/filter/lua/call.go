@@ -3,176 +3,225 @@ package lua
 import (
 	"errors"
 	"fmt"
+	"net/http"
 	"strconv"
-	"time"
+	"unsafe"
 
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/lua/vm"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-
-	lua "github.com/yuin/gopher-lua"
 )
 
-// call is one run of a script's function for one message.
+// call is one run of envoy_on_request or envoy_on_response.
 type call struct {
-	f        *httpFilter
-	x        *filter.Exchange
-	context  *structpb.Struct // filterContext
-	response bool
-	head     *message.Head
-	// later is set when the head has gone on, and the body passes on a goroutine of its own. x and head are copies from then on.
-	later   *later
-	changed bool    // the head, by the script
-	body    *buffer // what body() has given; nil: nobody asked
-	stream  *stream // nil: the script does not look at a body that passes
-	action  filter.Action
+	f       *httpFilter
+	x       *filter.Exchange
+	head    *message.Head
+	context *structpb.Struct // for filterContext
+	state   *state
+	task    *vm.Thread
+
+	response       bool
+	headersChanged bool
+	action         filter.Action // set together with errEnded
+	body           *buffer       // nil until the script calls body
+	stream         *stream       // nil until the script waits for chunks or trailers
+	// pending is set once the headers have been sent on. From then on, x and head
+	// are copies.
+	pending *pendingChanges
+
+	// kept is how many bytes the script has added to the request, and sizes is
+	// the part of that for each metadata or filter state key.
+	kept  int
+	sizes map[changeKey]int
+
+	// Nearly every script uses these two objects, so they share the call's
+	// allocation.
+	handle, headers vm.Userdata
+	fields          fields
 }
 
-// errEnded ends a script because its request has ended: it is answered, or the client has gone. The call's action says which.
+const callSize = int(unsafe.Sizeof(call{}))
+
+// errEnded aborts a script whose request has ended: it has a reply, or the
+// client has disconnected.
 var errEnded = errors.New("the request has ended")
 
-// end ends the script and its request.
-func (m *machine) end(a filter.Action) {
-	m.call.action = a
-	m.stop(errEnded)
+// end aborts the script and makes the filter return a.
+func (c *call) end(a filter.Action) {
+	c.action = a
+	vm.Abort(errEnded)
 }
 
-// maxBody is the longest body that body() waits for, in bytes: what Envoy keeps for a filter by default (per_connection_buffer_limit_bytes).
-const maxBody = 1 << 20
+// abortf fails the request because the script did something that Envoy permits
+// and this proxy does not.
+func abortf(format string, args ...any) { vm.Abort(fmt.Errorf(format, args...)) }
 
-// run calls a function of the script. The machine is given back, or stays with the body that passes.
-func (c *call) run(code *code) filter.Action {
+// run runs the script until it returns or waits for a part of the body.
+func (c *call) run(p *program) filter.Action {
+	x := c.x
 	c.f.executions.Inc()
-	m, err := code.take()
+	s, err := p.acquire(x.Conn)
 	if err != nil {
-		c.f.mistake(err)
-		return filter.Continue
+		return x.Reply(c.f.failure(err))
 	}
-	m.call = c
-	f := m.onRequest
-	if c.response {
-		f = m.onResponse
+	c.state, c.task = s, s.startTask(c)
+	waiting, err := c.resume(p.steps, c.pushHandler)
+	if !waiting {
+		c.closeTask(err)
 	}
-	if code.streams {
-		c.start(m, f)
+	s.Unlock()
+
+	action := c.settle(err, waiting)
+	if waiting {
+		c.startStream()
 	} else {
-		c.finish(m.protected(func() error { return m.l.CallByParam(lua.P{Fn: f, Protect: true}, m.handle) }))
-		m.leave()
+		c.forget()
 	}
-	return c.action
+	return action
 }
 
-// finish settles what the script has left behind, and tells a mistake from the end of its request.
-func (c *call) finish(err error) {
-	if errors.Is(err, errEnded) {
-		return
+// closeTask closes the task, which ended with err. The request does not fail if
+// the state is reset, because its script has already run.
+func (c *call) closeTask(err error) {
+	if err := c.state.closeTask(c.task, err); err != nil {
+		c.f.errors.Inc()
+		c.f.o.Log.Warn("resetting the global variables of a Lua script", "filter", c.f.Name(), "err", err)
 	}
-	if err != nil {
-		c.f.mistake(err)
+}
+
+func (c *call) pushHandler(t *vm.Thread) {
+	handler := c.state.onRequest
+	if c.response {
+		handler = c.state.onResponse
+	}
+	t.Keep(callSize)
+	c.handle = vm.Userdata{Data: c, Meta: c.state.class(handleClass), Size: callSize}
+	t.Return(handler, c.handle.Value())
+}
+
+// resume continues the script and reports whether it now waits for the body.
+func (c *call) resume(steps int, push func(*vm.Thread)) (waiting bool, err error) {
+	yielded, err := c.task.Resume(steps, push)
+	if yielded && (c.stream == nil || c.stream.awaits == awaitsNothing) {
+		return false, errUnexpectedYield
+	}
+	return yielded, err
+}
+
+// smallChange is how many bytes a script may add to a request without a
+// reservation. A request's fixed cost covers that much.
+const smallChange = 4 << 10
+
+// settle applies the outcome of the script to the request.
+func (c *call) settle(err error, waiting bool) filter.Action {
+	ended := errors.Is(err, errEnded)
+	if err != nil && !ended {
+		if reply := c.f.handleError(err); reply != nil {
+			return c.x.Reply(*reply)
+		}
+	}
+	// While the script waits, its task accounts for this memory.
+	if c.kept > smallChange && !waiting && !c.x.Hold(c.kept) {
+		return c.x.Reply(c.f.failure(vm.ErrMemory))
+	}
+	if ended {
+		return c.action
 	}
 	if b := c.body; b != nil && b.changed {
 		c.x.SetBody(b.bytes)
 		c.head.Fields.Set(header.ContentLength, strconv.Itoa(len(b.bytes)))
 	}
-	if c.changed && !c.response && c.f.clearRoute {
+	if c.headersChanged && !c.response && c.f.clearRoute {
 		c.x.ClearRoute()
 	}
+	return filter.Continue
 }
 
-// exchange is the request's, or a copy of it.
-func (c *call) exchange(l *lua.LState) *filter.Exchange {
-	if c == nil {
-		l.RaiseError("the handle is used after its request")
+// forget drops the references to the request. A script may keep the call alive
+// by storing one of its objects in a global variable.
+func (c *call) forget() {
+	if c.body != nil {
+		c.body.bytes = nil
 	}
-	return c.x
+	c.f, c.x, c.head, c.context, c.task = nil, nil, nil, nil, nil
+	c.stream, c.pending, c.sizes = nil, nil, nil
 }
 
-// unsent is the request's exchange, for functions that are there only before the head goes on.
-func (c *call) unsent(l *lua.LState) *filter.Exchange {
-	x := c.exchange(l)
-	if c.later != nil {
-		l.RaiseError("this is not possible any more: the headers have been sent on")
+// keep accounts for n bytes that the script adds to the request.
+func (c *call) keep(t *vm.Thread, n int) {
+	t.Keep(n)
+	c.kept += n
+}
+
+// handleError counts and logs a script's error. It returns the reply if the
+// request must fail, and nil if it continues.
+func (f *httpFilter) handleError(err error) *filter.Reply {
+	if e, ok := errors.AsType[*vm.Error](err); ok && (e.Aborted != nil || e.Unsupported) {
+		return new(f.failure(err))
 	}
-	return x
+	f.errors.Inc()
+	f.warn("a Lua script failed; the request continues without the rest of the script", "err", err)
+	return nil
 }
 
-// body waits for the body: body(evenIfThereIsNone).
-func (m *machine) body(l *lua.LState) int {
-	c := m.call
-	x := c.unsent(l)
-	if c.body == nil {
-		text, complete, err := x.ReadBody(maxBody + 1)
-		switch {
-		case err != nil:
-			m.end(filter.Abandon)
-		case (!complete || len(text) > maxBody) && c.response:
-			l.RaiseError("the answer's body is longer than %d bytes", maxBody)
-		case !complete || len(text) > maxBody:
-			m.end(x.Reply(consult.TooLong(fmt.Sprintf("a Lua script wants its body, which is longer than %d bytes", maxBody))))
-		}
-		c.body = &buffer{bytes: text}
-		if s := c.stream; s != nil {
-			s.ended, s.tail = true, x.Trailer()
-		}
+// failure counts and logs an error that fails the request, and returns the reply.
+func (f *httpFilter) failure(err error) filter.Reply {
+	f.errors.Inc()
+	f.warn("a Lua script was aborted; the request fails", "err", err)
+	why := fmt.Sprintf("the Lua script of filter %s was aborted: %.300s", f.Name(), err)
+	if errors.Is(err, vm.ErrMemory) {
+		return consult.NoMemory(why)
 	}
-	if len(c.body.bytes) == 0 && !l.OptBool(2, false) {
-		return 0
+	return filter.Reply{
+		Status: http.StatusInternalServerError, Body: "Internal Server Error", Details: "lua_aborted",
+		Cause: failures.FilterFailed, Why: why,
 	}
-	return m.give(l, bufferClass, c.body)
 }
 
-// buffer is a body, or a piece of one, as scripts have it.
-type buffer struct {
-	bytes   []byte
-	changed bool
+// checkScope raises Envoy's error unless c is the call that t is running. The
+// objects of a call are invalid in every other one.
+func (c *call) checkScope(t *vm.Thread) *call {
+	if t.Host() != c {
+		t.Errorf("object used outside of proper scope")
+	}
+	return c
 }
 
-// respond answers the request: respond(headers, body).
-func (m *machine) respond(l *lua.LState) int {
-	c := m.call
-	x := c.unsent(l)
+// checkUnsent raises an error if the headers have already been sent on.
+func (c *call) checkUnsent(t *vm.Thread, action string) {
+	if c.pending != nil {
+		t.Errorf("cannot %s after the headers have been sent on", action)
+	}
+}
+
+// respond implements handle:respond(headers, body).
+func respond(t *vm.Thread) int {
+	c := callOf(t)
+	c.checkUnsent(t, "call respond()")
 	if c.response {
-		l.RaiseError("respond() is not there for answers")
+		t.Errorf("respond not currently supported in the response path")
 	}
-	r := filter.Reply{Details: "lua_response", Cause: failures.ConfiguredAnswer, Why: "a Lua script answers", Body: anyText(l, 3)}
-	l.CheckTable(2).ForEach(func(name, value lua.LValue) {
-		if name.String() == ":status" {
-			r.Status, _ = strconv.Atoi(value.String()) // 0 is refused below
-			return
+	r := filter.Reply{
+		Details: "lua_response", Cause: failures.ConfiguredAnswer, Why: "a Lua script sent the response",
+		Body: t.OptString(3, ""),
+	}
+	size := 2*len(r.Body) + eachHeader(t, t.CheckTable(2), func(name, value string) {
+		if name == ":status" {
+			r.Status, _ = strconv.Atoi(value) // 0 is rejected below.
+		} else {
+			r.Headers = consult.AppendLine(r.Headers, name, value)
 		}
-		eachText(value, func(text string) { r.Headers = consult.AppendLine(r.Headers, name.String(), text) })
 	})
 	if r.Status < 200 || r.Status > 599 {
-		l.RaiseError(":status must be between 200-599")
+		t.Errorf(":status must be between 200-599")
 	}
-	m.end(x.Reply(r))
+	c.keep(t, size)
+	c.end(c.x.Reply(r))
 	return 0
-}
-
-// eachText calls f for a string, or for those of a table.
-func eachText(v lua.LValue, f func(string)) {
-	if t, ok := v.(*lua.LTable); ok {
-		t.ForEach(func(_, one lua.LValue) { f(plain(one)) })
-		return
-	}
-	f(plain(v))
-}
-
-// plain is a value in a table of headers.
-func plain(v lua.LValue) string {
-	if text, ok := textOf(v); ok {
-		return text
-	}
-	return v.String()
-}
-
-func (m *machine) timestamp(l *lua.LState) int64 {
-	if l.OptInt(2, 0) == 1 {
-		return time.Now().UnixMicro()
-	}
-	return time.Now().UnixMilli()
 }

@@ -4,67 +4,98 @@ import (
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/rsa"
-	_ "crypto/sha1" //nolint:gosec // scripts may ask for it
+	_ "crypto/sha1" //nolint:gosec // Scripts may request it.
 	_ "crypto/sha256"
 	_ "crypto/sha512"
 	"crypto/x509"
 	"strings"
 
-	lua "github.com/yuin/gopher-lua"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/lua/vm"
 )
 
-var hashes = map[string]crypto.Hash{"sha1": crypto.SHA1, "sha224": crypto.SHA224, "sha256": crypto.SHA256, "sha384": crypto.SHA384, "sha512": crypto.SHA512}
+var hashes = map[string]crypto.Hash{
+	"sha1": crypto.SHA1, "sha224": crypto.SHA224, "sha256": crypto.SHA256,
+	"sha384": crypto.SHA384, "sha512": crypto.SHA512,
+}
 
-// importPublicKey reads a key in DER (SubjectPublicKeyInfo): importPublicKey(der, length).
-func (m *machine) importPublicKey(l *lua.LState) int {
-	key, err := x509.ParsePKIXPublicKey(bytesAt(l, 2))
-	if err != nil {
-		key = nil // what is verified with it says so
+// maxKeyBytes is enough for an RSA key of 16,384 bits, the largest that Envoy's
+// BoringSSL accepts.
+const maxKeyBytes = 2100
+
+// publicKey is an imported key. key is nil if it could not be parsed, which
+// verifySignature then reports.
+type publicKey struct {
+	key  crypto.PublicKey
+	size int
+}
+
+// importPublicKey implements handle:importPublicKey(der, length) for a
+// SubjectPublicKeyInfo.
+func importPublicKey(t *vm.Thread) int {
+	imported := &publicKey{}
+	if der := bytesArg(t, 2); len(der) <= maxKeyBytes {
+		t.Spend(5000)
+		if key, err := x509.ParsePKIXPublicKey(der); err == nil {
+			imported.key, imported.size = key, len(der)
+		}
 	}
-	return m.give(l, keyClass, key)
+	return t.Return(t.NewUserdata(imported, callOf(t).state.class(keyClass), 256+imported.size).Value())
 }
 
-// keyMethods have get, which gives what verifySignature takes.
-func keyMethods() map[string]lua.LGFunction {
-	return map[string]lua.LGFunction{"get": func(l *lua.LState) int { l.Push(l.CheckUserData(1)); return 1 }}
+// keyMethods returns get, whose result is the key argument of verifySignature.
+func keyMethods() vm.Library {
+	return vm.Library{"get": func(t *vm.Thread) int { return t.Return(t.Arg(1)) }}
 }
 
-// bytesAt is a text among the arguments, with its length behind it.
-func bytesAt(l *lua.LState, i int) []byte {
-	s := l.CheckString(i)
-	if n := l.OptInt(i+1, len(s)); n >= 0 && n < len(s) {
+// bytesArg returns string argument i, cut to the length in the next argument.
+func bytesArg(t *vm.Thread, i int) []byte {
+	s := t.CheckString(i)
+	if n := t.OptInt(i+1, len(s)); n >= 0 && n < len(s) {
 		s = s[:n]
 	}
+	t.Spend(len(s) / 2)
+	t.Scratch(len(s))
 	return []byte(s)
 }
 
-// verifySignature(hash, key, signature, length, data, length) returns true and nil, or false and why.
-func verifySignature(l *lua.LState) int {
-	why := flaw(l, l.CheckString(2), bytesAt(l, 4), bytesAt(l, 6))
-	l.Push(lua.LBool(why == lua.LNil))
-	l.Push(why)
-	return 2
+// verifySignature implements handle:verifySignature(hash, key, signature,
+// length, data, length). It returns true and nil, or false and a message.
+func verifySignature(t *vm.Thread) int {
+	u := t.Arg(3).Userdata()
+	if u == nil {
+		t.ArgTypeError(3, "key")
+		return 0
+	}
+	key, ok := u.Data.(*publicKey)
+	if !ok {
+		key = &publicKey{}
+	}
+	t.Spend(50_000 + key.size*key.size/4)
+	if problem := key.verify(t.CheckString(2), bytesArg(t, 4), bytesArg(t, 6)); problem != "" {
+		return t.Return(vm.Bool(false), t.String(problem))
+	}
+	return t.Return(vm.Bool(true), vm.Value{})
 }
 
-// flaw is what is wrong with a signature, in Envoy's words; nil: nothing.
-func flaw(l *lua.LState, hashName string, signature, data []byte) lua.LValue {
+// verify returns "" if the signature is valid, and otherwise Envoy's message.
+func (k *publicKey) verify(hashName string, signature, data []byte) string {
 	hash, known := hashes[strings.ToLower(hashName)]
 	if !known {
-		return lua.LString(hashName + " is not supported.")
+		return hashName + " is not supported."
 	}
 	h := hash.New()
 	h.Write(data)
-	switch key := l.CheckUserData(3).Value.(type) {
+	switch key := k.key.(type) {
 	case *rsa.PublicKey:
 		if rsa.VerifyPKCS1v15(key, hash, h.Sum(nil), signature) == nil {
-			return lua.LNil
+			return ""
 		}
 	case *ecdsa.PublicKey:
 		if ecdsa.VerifyASN1(key, h.Sum(nil), signature) {
-			return lua.LNil
+			return ""
 		}
 	default:
-		return lua.LString("Failed to initialize digest verify.")
+		return "Failed to initialize digest verify."
 	}
-	return lua.LString("Failed to verify digital signature.")
+	return "Failed to verify digital signature."
 }

@@ -1,27 +1,32 @@
-// Package lua runs scripts that people attach to waypoints: by TrafficExtension, or by EnvoyFilter.
+// Package lua implements Envoy's Lua filter, which users attach to a waypoint
+// with a TrafficExtension or an EnvoyFilter.
 //
-// What it does: calls envoy_on_request with each request's head and envoy_on_response with its answer's. The functions and objects are those that Envoy documents for
-// its Lua filter. The machine is gopher-lua, which is Lua 5.1 with goto. Scripts are written against LuaJIT: where gopher-lua does otherwise, the script is rewritten (escapes.go,
-// rewrite.go), or the function is ours (text.go, format.go, date.go, library.go). testdata/language.txt holds both to the same answers.
+// The filter calls a script's envoy_on_request and envoy_on_response functions
+// with the objects that Envoy documents. Package vm is the interpreter.
 //
-// A mistake in a script is counted and logged, and the request goes on without it, as in Envoy. So it does when a script has used up its steps or its memory
-// (machine.go), which Envoy does not bound.
+// An ordinary script error is counted and logged, and the request continues, as
+// in Envoy. If a script exceeds one of the proxy's own limits, or fails on a
+// feature that only Envoy has, the request fails instead, because the script may
+// be a guard.
 //
-// Configured by: envoy.extensions.filters.http.lua.v3.Lua: default_source_code or inline_code, source_codes, clear_route_cache, filter_context; at routes
-// envoy.extensions.filters.http.lua.v3.LuaPerRoute: disabled, name, source_code, filter_context.
-// Refuses: scripts that cannot be read, or whose outermost lines fail. Notes: what a script uses and is not here, with its line; package paths.
+// Configuration: envoy.extensions.filters.http.lua.v3.Lua (default_source_code
+// or inline_code, source_codes, clear_route_cache, filter_context) and, on
+// routes, LuaPerRoute (disabled, name, source_code, filter_context). The filter
+// rejects a script that does not compile or whose top-level code fails. It
+// reports unsupported functions with their line numbers.
 //
-// Writes: whatever the script does; answers with details lua_response; counters http.lua.executions and http.lua.errors; those of scripts, http.lua.NAME.
+// Output: replies with the details lua_response or lua_aborted, the counters
+// http.lua.executions and http.lua.errors, and scripts' own statistics as
+// http.lua.NAME.
 //
-// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+// This package is internal to the proxy and may change with any release: see
+// docs/reference/compatibility.md.
 package lua
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"sync/atomic"
 	"time"
 
@@ -37,33 +42,34 @@ import (
 	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
 )
 
-// HTTP returns the compiler.
+// HTTP returns the compiler of the filter.
 func HTTP(parts proxy.Parts) filter.Compiler[filter.HTTP] {
 	o := parts.WithDefaults()
-	known := &codes{}
-	stats := newOwnStats(o.Stats)
+	scripts := &scriptCache{o: o}
+	stats := newScriptStats(o.Stats)
 	out := filter.Of(func(name filter.Named, c *luav3.Lua) (filter.HTTP, error) {
 		f := &httpFilter{
-			Named: name, o: o, stats: stats, context: c.GetFilterContext(), clearRoute: setting.Or(c.GetClearRouteCache(), true), named: map[string]*code{},
+			Named: name, o: o, stats: stats, named: map[string]*program{},
+			context: c.GetFilterContext(), clearRoute: setting.Or(c.GetClearRouteCache(), true),
 			executions: o.Stats.Counter("http.lua.executions"), errors: o.Stats.Counter("http.lua.errors"),
 		}
-		return f, f.compile(c, known)
+		return f, f.compile(c, scripts)
 	})
 	return filter.WithRoutes(out, func(c *luav3.LuaPerRoute) (any, error) {
-		code, err := source(c.GetSourceCode(), known)
+		code, err := scripts.get("", c.GetSourceCode())
 		return &perRoute{disabled: c.GetDisabled(), name: c.GetName(), code: code, context: c.GetFilterContext()}, err
 	})
 }
 
-// perRoute is what a route says of the filter.
+// perRoute is the filter's configuration on a route.
 type perRoute struct {
 	disabled bool
-	name     string // of one of the filter's source_codes
-	code     *code
+	name     string // a key of the filter's source_codes
+	code     *program
 	context  *structpb.Struct
 }
 
-// Notes are what its script uses and is not here.
+// Notes lists the unsupported features that the route's script uses.
 func (r *perRoute) Notes() []string {
 	if r.code == nil {
 		return nil
@@ -71,11 +77,19 @@ func (r *perRoute) Notes() []string {
 	return r.code.notes
 }
 
-// codes are compiled scripts, by their text.
-type codes = filter.Shared[string, code]
+// scriptCache shares a program between filters with the same name and source
+// text, so that its globals survive a configuration push. Two extensions with
+// the same text have different names, and so have separate globals.
+type scriptCache struct {
+	o        *proxy.Parts
+	programs filter.Shared[scriptKey, program]
+}
 
-// source returns the script of a data source; nil has none.
-func source(d *corev3.DataSource, known *codes) (*code, error) {
+// scriptKey identifies a program. filter is "" for the script of a route.
+type scriptKey struct{ filter, source string }
+
+// get returns the program for a data source, or nil if d is nil.
+func (c *scriptCache) get(name string, d *corev3.DataSource) (*program, error) {
 	if d == nil {
 		return nil, nil
 	}
@@ -83,43 +97,44 @@ func source(d *corev3.DataSource, known *codes) (*code, error) {
 	if err != nil {
 		return nil, err
 	}
-	return known.Get(string(text), func() (*code, error) { return compile(string(text)) })
+	source := string(text)
+	return c.programs.Get(scriptKey{name, source}, func() (*program, error) { return newProgram(source, c.o) })
 }
 
-func (f *httpFilter) compile(c *luav3.Lua, known *codes) (err error) {
-	own := c.GetDefaultSourceCode()
-	if inline := c.GetInlineCode(); inline != "" { //nolint:staticcheck // it is deprecated, and what people have
-		if own != nil {
-			return errors.New("inline_code and default_source_code do not go together")
+type httpFilter struct {
+	filter.Named
+	o                  *proxy.Parts
+	stats              *scriptStats
+	code               *program // nil if only routes have a script
+	named              map[string]*program
+	context            *structpb.Struct
+	clearRoute         bool
+	executions, errors *metrics.Counter
+
+	asyncCalls  atomic.Int64 // in flight
+	lastWarning atomic.Int64 // Unix time in seconds
+}
+
+func (f *httpFilter) compile(c *luav3.Lua, scripts *scriptCache) (err error) {
+	source := c.GetDefaultSourceCode()
+	if inline := c.GetInlineCode(); inline != "" { //nolint:staticcheck // It is deprecated but widely used.
+		if source != nil {
+			return errors.New("only one of inline_code and default_source_code may be set")
 		}
-		own = &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: inline}}
+		source = &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: inline}}
 	}
-	if f.code, err = source(own, known); err != nil {
+	if f.code, err = scripts.get(f.Name(), source); err != nil {
 		return err
 	}
 	for name, d := range c.GetSourceCodes() {
-		if f.named[name], err = source(d, known); err != nil {
+		if f.named[name], err = scripts.get(f.Name(), d); err != nil {
 			return fmt.Errorf("source_codes[%q]: %w", name, err)
 		}
 	}
 	return nil
 }
 
-type httpFilter struct {
-	filter.Named
-	o                  *proxy.Parts
-	stats              *ownStats
-	code               *code // nil: only routes have one
-	named              map[string]*code
-	context            *structpb.Struct
-	clearRoute         bool
-	executions, errors *metrics.Counter
-
-	under  atomic.Int64 // calls that nobody waits for
-	logged atomic.Int64 // when the last mistake was, in seconds
-}
-
-// Notes are what the scripts use and is not here.
+// Notes lists the unsupported features that the filter's scripts use.
 func (f *httpFilter) Notes() (notes []string) {
 	if f.code != nil {
 		notes = append(notes, f.code.notes...)
@@ -130,33 +145,32 @@ func (f *httpFilter) Notes() (notes []string) {
 	return notes
 }
 
-// chosen is the script for a request, and its context.
-func (f *httpFilter) chosen(x *filter.Exchange) (*code, *structpb.Struct) {
+// programFor returns the program for a request and its filter context. As in
+// Envoy, no script runs if the route names one that does not exist.
+func (f *httpFilter) programFor(x *filter.Exchange) (*program, *structpb.Struct) {
 	switch r, ok := x.PerRoute(f.Name()).(*perRoute); {
 	case !ok:
 		return f.code, f.context
 	case r.disabled:
 		return nil, nil
 	case r.name != "":
-		return f.named[r.name], cmp.Or(r.context, f.context) // nil: Envoy runs nothing then, either
+		return f.named[r.name], cmp.Or(r.context, f.context)
 	default:
 		return cmp.Or(r.code, f.code), cmp.Or(r.context, f.context)
 	}
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
-	code, context := f.chosen(x)
-	if code == nil || !code.request {
+	code, context := f.programFor(x)
+	if code == nil || !code.onRequest {
 		return filter.Continue
 	}
 	return (&call{f: f, x: x, context: context, head: x.Request}).run(code)
 }
 
-func (f *httpFilter) Finish(x *filter.Exchange) { f.catchUp(x) }
-
 func (f *httpFilter) Response(x *filter.Exchange) {
-	f.catchUp(x)
-	if code, context := f.chosen(x); code != nil && code.response {
+	f.applyPending(x)
+	if code, context := f.programFor(x); code != nil && code.onResponse {
 		(&call{f: f, x: x, context: context, head: x.Response, response: true}).run(code)
 	}
 }
@@ -164,25 +178,19 @@ func (f *httpFilter) Response(x *filter.Exchange) {
 // ResponseAlone implements [filter.Bystander].
 func (f *httpFilter) ResponseAlone(x *filter.Exchange) { f.Response(x) }
 
-// mistake counts what a script did wrong, and logs one a second.
-func (f *httpFilter) mistake(err error) {
-	f.errors.Inc()
-	f.warn("a Lua script has failed; its requests go on without it", "err", err)
-}
+func (f *httpFilter) Finish(x *filter.Exchange) { f.applyPending(x) }
 
-// warn logs at most one line in a second: a script runs for every request.
+// warn logs at most one line per second, because a script runs for every
+// request.
 func (f *httpFilter) warn(text, key string, value any) {
 	now := time.Now().Unix()
-	if last := f.logged.Load(); last != now && f.logged.CompareAndSwap(last, now) {
+	if last := f.lastWarning.Load(); last != now && f.lastWarning.CompareAndSwap(last, now) {
 		f.o.Log.Warn(text, "filter", f.Name(), key, value)
 	}
 }
 
-func (f *httpFilter) log(level slog.Level, text string) {
-	f.o.Log.Log(context.Background(), level, "script log: "+text, "filter", f.Name())
-}
-
-// luaName is the name under which Envoy looks for metadata of routes, whatever the chain calls the filter.
+// luaName is the namespace in which Envoy looks for route metadata if there is
+// none under the filter's own name.
 const luaName = "envoy.filters.http.lua"
 
 func (f *httpFilter) metadata(m *corev3.Metadata) *structpb.Struct {

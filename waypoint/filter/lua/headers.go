@@ -4,98 +4,152 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/lua/vm"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
-
-	lua "github.com/yuin/gopher-lua"
 )
 
-// fields are the headers of the call's message, or trailers.
+// fields is a script's view of headers or trailers.
 type fields struct {
-	m       *machine
-	tail    *header.Fields // nil: the headers
-	request bool           // those of the request, while the call is for its answer
+	call     *call
+	trailers *header.Fields // nil for headers
+	request  bool           // the request's headers, seen from envoy_on_response
 }
 
-func headersOf(l *lua.LState) consult.Headers {
-	f := valueOf[*fields](l)
-	if f.tail != nil {
-		return consult.Headers{Fields: f.tail}
+// lineSize is the memory of a header line without its name and value, in bytes.
+const lineSize = 96
+
+// headersOf returns the receiver's headers, and charges for searching them.
+func headersOf(t *vm.Thread) (*call, consult.Headers) {
+	f := receiver[*fields](t)
+	c := f.call.checkScope(t)
+	h := consult.Of(c.head)
+	if f.trailers != nil {
+		h = consult.Headers{Fields: f.trailers}
+	} else if f.request {
+		h = consult.Of(c.x.Request)
 	}
-	if x := f.m.call.exchange(l); f.request {
-		return consult.Of(x.Request)
-	}
-	return consult.Of(f.m.call.head)
+	t.Spend(h.Fields.Len())
+	return c, h
 }
 
-// changing is for functions that change headers.
-func (m *machine) changing(l *lua.LState) consult.Headers {
-	h := headersOf(l)
+// headersToChange is headersOf for methods that modify the headers.
+func headersToChange(t *vm.Thread) (*call, consult.Headers) {
+	c, h := headersOf(t)
 	if h.Head != nil {
-		m.call.unsent(l)
-		m.call.changed = true
+		c.checkUnsent(t, "modify the headers")
+		c.headersChanged = true
 	}
-	return h
+	return c, h
 }
 
-func (m *machine) headerMethods() map[string]lua.LGFunction {
-	name := func(l *lua.LState) string { return strings.ToLower(l.CheckString(2)) }
-	set := func(l *lua.LState, add bool) int {
-		key, value := name(l), textAt(l, 3)
-		h := m.changing(l)
-		m.spend(len(key) + len(value) + 64 + h.Fields.Len()) // each change looks at all lines
-		if strings.ContainsAny(value, "\r\n\x00") {
-			l.RaiseError("%q is no value of a header", value)
-		}
-		switch got := h.Set(key, value, add); {
-		case got == consult.BadPseudo:
-			l.RaiseError("%s cannot be %q here", key, value)
-		case got == consult.BadLine:
-			l.RaiseError("%q is no name of a header", key)
-		case got == consult.Frames && key != "content-length": // scripts set that after the body, which has set it already
-			m.call.f.warn("a Lua script sets a header that belongs to the connection; it goes on without", "header", key)
-		}
-		return 0
-	}
-	return map[string]lua.LGFunction{
-		"get": func(l *lua.LState) int {
-			v, ok := headersOf(l).Joined(name(l))
-			return found(l, v, ok)
+func headerName(t *vm.Thread) string {
+	name := t.CheckString(2)
+	t.Spend(len(name) / 4)
+	return strings.ToLower(name)
+}
+
+func headerMethods() vm.Library {
+	return vm.Library{
+		"get": func(t *vm.Thread) int {
+			_, h := headersOf(t)
+			v, ok := h.Joined(headerName(t))
+			return optional(t, v, ok)
 		},
-		"getAtIndex": func(l *lua.LState) int {
-			v, ok := headersOf(l).Get(name(l), l.CheckInt(3))
-			return found(l, v, ok)
+		"getAtIndex": func(t *vm.Thread) int {
+			_, h := headersOf(t)
+			v, ok := h.Get(headerName(t), t.CheckInt(3))
+			return optional(t, v, ok)
 		},
-		"getNumValues": func(l *lua.LState) int {
-			h, key, n := headersOf(l), name(l), 0
-			for _, there := h.Get(key, 0); there; _, there = h.Get(key, n) {
-				n++
+		"getNumValues": func(t *vm.Thread) int {
+			_, h := headersOf(t)
+			for name, n := headerName(t), 0; ; n++ {
+				if _, ok := h.Get(name, n); !ok {
+					return t.Return(vm.Int(n))
+				}
+				t.Spend(h.Fields.Len())
 			}
-			l.Push(lua.LNumber(n))
-			return 1
 		},
-		"add":     func(l *lua.LState) int { return set(l, true) },
-		"replace": func(l *lua.LState) int { return set(l, false) },
-		"remove": func(l *lua.LState) int {
-			key := name(l)
-			m.changing(l).Del(key)
+		"add":     func(t *vm.Thread) int { return setHeader(t, true) },
+		"replace": func(t *vm.Thread) int { return setHeader(t, false) },
+		"remove": func(t *vm.Thread) int {
+			_, h := headersToChange(t)
+			h.Del(headerName(t))
 			return 0
 		},
-		"setHttp1ReasonPhrase": nothing, "__pairs": headerPairs,
+		"setHttp1ReasonPhrase": noEffect, "__pairs": headerPairs,
 	}
 }
 
-// headerPairs goes through a copy: Envoy forbids changes meanwhile, and here they do no harm.
-func headerPairs(l *lua.LState) int {
-	var all [][2]string
-	headersOf(l).Lines(func(name, value string) { all = append(all, [2]string{name, value}) })
-	l.Push(l.NewFunction(func(l *lua.LState) int {
-		if len(all) == 0 {
+// setHeader implements add and replace. Envoy accepts an invalid header here and
+// runs the rest of the script. Treating it as an ordinary error would therefore
+// let a client skip a guard, so the request fails.
+func setHeader(t *vm.Thread, add bool) int {
+	c, h := headersToChange(t)
+	name, value := headerName(t), t.CheckString(3)
+	t.Spend(len(value) / 4)
+	if old, ok := h.Get(name, 0); ok && !add {
+		c.keep(t, max(len(value)-len(old), 0))
+	} else {
+		c.keep(t, lineSize+len(name)+len(value))
+	}
+	if strings.ContainsAny(value, "\r\n\x00") {
+		abortf("invalid value for header %.100q: it contains a line break or a NUL byte", name)
+	}
+	switch outcome := h.Set(name, value, add); {
+	case outcome == consult.BadPseudo:
+		abortf("cannot set pseudo-header %.100q to %.100q", name, value)
+	case outcome == consult.BadLine:
+		abortf("invalid name or value of header %.100q", name)
+	case outcome == consult.Frames && name != "content-length": // setBytes keeps that one up to date.
+		c.f.warn("ignoring a connection-level header that a Lua script set", "header", name)
+	}
+	return 0
+}
+
+// headerPairs iterates over a copy, so the script may change the headers
+// meanwhile, which Envoy forbids.
+func headerPairs(t *vm.Thread) int {
+	_, h := headersOf(t)
+	lines := t.NewTable(2*h.Fields.Len()+8, 0)
+	t.Push(lines.Value())
+	h.Lines(func(name, value string) {
+		t.Append(lines, t.String(name))
+		t.Append(lines, t.String(value))
+	})
+	done := 0
+	return t.Return(t.Function(func(t *vm.Thread) int {
+		if done == lines.Len() {
 			return 0
 		}
-		l.Push(lua.LString(all[0][0]))
-		l.Push(lua.LString(all[0][1]))
-		all = all[1:]
-		return 2
-	}))
-	return 1
+		done += 2
+		return t.Return(lines.Get(vm.Int(done-1)), lines.Get(vm.Int(done)))
+	}, lines.Value()))
+}
+
+// eachHeader calls yield for each header in a table of the script, whose values
+// are strings or lists of strings. It returns the memory of these lines in bytes.
+func eachHeader(t *vm.Thread, headers *vm.Table, yield func(name, value string)) (size int) {
+	line := func(key, value vm.Value) {
+		name, nameOK := key.Text()
+		text, valueOK := value.Text()
+		if !nameOK || !valueOK {
+			t.Errorf("invalid header table: names must be strings, and values must be strings or lists of strings")
+		}
+		n := lineSize + len(name) + len(text)
+		t.Spend(n / 4)
+		t.Scratch(n)
+		size += n
+		yield(strings.ToLower(name), text)
+	}
+	for key, value := t.Next(headers, vm.Value{}); !key.IsNil(); key, value = t.Next(headers, key) {
+		list := value.Table()
+		if list == nil {
+			line(key, value)
+			continue
+		}
+		for i, element := t.Next(list, vm.Value{}); !i.IsNil(); i, element = t.Next(list, i) {
+			line(key, element)
+		}
+	}
+	return size
 }

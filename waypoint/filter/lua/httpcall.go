@@ -3,164 +3,233 @@ package lua
 import (
 	"context"
 	"errors"
+	"fmt"
+	"math"
+	"net/http"
 	"strconv"
-	"strings"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/lua/vm"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
-
-	lua "github.com/yuin/gopher-lua"
 )
 
-// Bounds of calls that nobody waits for: how many of them may be under way for a filter, and for how long if the script says nothing.
 const (
-	maxAside   = 100
-	asideLimit = 15 * time.Second
+	// maxAsyncCalls limits a filter's asynchronous calls in flight. It acts like a
+	// circuit breaker: the script never learns how such a call ends, so dropping
+	// one cannot change a decision.
+	maxAsyncCalls = 100
+	// asyncCallSize is the memory of a call's goroutine and stream, in bytes.
+	asyncCallSize = 16 << 10
+	// fallbackTimeout applies to a call without a timeout that the client's
+	// disconnection cannot cancel.
+	fallbackTimeout = 15 * time.Second
 )
 
-// options of httpCall, as its last arguments or a table.
-type options struct {
+// outboundCall is a request that a script sends with httpCall.
+type outboundCall struct {
+	clusters   *cluster.Manager
+	cluster    string
+	head       *message.Head
+	body       []byte
 	timeout    time.Duration
-	aside      bool // asynchronous
-	duplicates bool
+	async      bool
+	duplicates bool // return repeated response headers as lists
+
+	program  *program // its account must outlive the call
+	reserved int
 }
 
-func readOptions(l *lua.LState) (o options) {
-	wait := l.Get(5)
-	if t, ok := wait.(*lua.LTable); ok {
-		wait = t.RawGetString("timeout_ms")
-		o.aside, o.duplicates = lua.LVAsBool(t.RawGetString("asynchronous")), lua.LVAsBool(t.RawGetString("return_duplicate_headers"))
-	} else {
-		o.aside = l.OptBool(6, false)
+// httpCall implements handle:httpCall(cluster, headers, body, timeout,
+// asynchronous). A table of options may replace the last two arguments.
+func httpCall(t *vm.Thread) int {
+	c := callOf(t)
+	t.Spend(5000)
+	o := &outboundCall{clusters: c.f.o.Clusters, cluster: t.CheckString(2), program: c.state.program}
+	if o.clusters == nil || o.clusters.Get(o.cluster) == nil {
+		t.Errorf("http call cluster invalid. Must be configured")
 	}
-	ms := lua.LVAsNumber(wait) // it may be a text: a header's, or a variable's of the environment
-	if ms < 0 {
-		l.RaiseError("http call timeout must be >= 0")
-	}
-	o.timeout = time.Duration(float64(ms) * float64(time.Millisecond))
-	return o
-}
+	size := o.readHeaders(t)
+	body := t.OptString(4, "")
+	o.readOptions(t)
+	t.SpendBytes(len(body))
+	t.Scratch(len(body))
+	o.body = []byte(body)
 
-// httpCall asks a cluster: httpCall(cluster, headers, body, timeout, asynchronous). A call that fails is answered with 503, or 504 when its time is over, as Envoy does it.
-func (m *machine) httpCall(l *lua.LState) int {
-	x := m.call.exchange(l)
-	clusters, name := m.call.f.o.Clusters, l.CheckString(2)
-	if clusters == nil || clusters.Get(name) == nil {
-		l.RaiseError("http call cluster invalid. Must be configured")
-	}
-	q := question(l, l.CheckTable(3))
-	body := []byte(anyText(l, 4))
-	o := readOptions(l)
-	x.Trace(q)
-	q.Fields.Set(header.XEnvoyInternal, "true")
+	c.x.Trace(o.head)
+	o.head.Fields.Set(header.XEnvoyInternal, "true")
 	if o.timeout > 0 {
-		q.Fields.Set(header.XEnvoyExpectedRqTimeoutMs, strconv.FormatInt(o.timeout.Milliseconds(), 10))
+		o.head.Fields.Set(header.XEnvoyExpectedRqTimeoutMs, strconv.FormatInt(o.timeout.Milliseconds(), 10))
+	} else if o.async || c.pending != nil {
+		o.timeout = fallbackTimeout
 	}
-	if o.aside {
-		m.call.f.aside(clusters, name, q, body, o.timeout)
+	if o.async {
+		c.f.startAsync(o, size+len(body))
 		return 0
 	}
-	if o.timeout == 0 && m.call.later != nil { // nobody tells it when the client has gone
-		o.timeout = asideLimit
-	}
-	answer, began := &message.Head{}, time.Now()
-	var text []byte
-	err := consult.Wait(x, o.timeout, func(ctx context.Context) (err error) {
-		answer, text, err = rpc.Do(ctx, clusters, name, q, body)
-		return err
-	})
-	switch {
-	case errors.Is(err, consult.ErrGone):
-		m.end(filter.Abandon)
-	case errors.Is(err, context.DeadlineExceeded):
-		answer, text = &message.Head{Status: 504}, []byte("upstream request timeout")
-	case errors.Is(err, cluster.ErrNoHealthyHost):
-		answer, text = &message.Head{Status: 503}, []byte("no healthy upstream")
-	case err != nil:
-		reason := "connection termination"
-		if _, unreached := errors.AsType[*cluster.ConnectError](err); unreached {
-			reason = "remote connection failure"
-		}
-		answer, text = &message.Head{Status: 503}, []byte("upstream connect error or disconnect/reset before headers. reset reason: "+reason)
-	default:
-		answer.Fields.Set(header.XEnvoyUpstreamServiceTime, strconv.FormatInt(time.Since(began).Milliseconds(), 10))
-	}
-	l.Push(answers(l, answer, o.duplicates))
-	if len(text) == 0 {
-		l.Push(lua.LNil)
-	} else {
-		m.spend(len(text))
-		l.Push(lua.LString(text))
-	}
-	return 2
+	return o.wait(t, c)
 }
 
-// question makes a request of a table of headers.
-func question(l *lua.LState, headers *lua.LTable) *message.Head {
-	q := &message.Head{Scheme: "http"}
-	headers.ForEach(func(name, value lua.LValue) {
-		eachText(value, func(text string) {
-			switch key := strings.ToLower(name.String()); {
-			case key == ":method":
-				q.Method = text
-			case key == ":path":
-				q.Path = text
-			case key == ":authority", key == "host":
-				q.Authority = text
-			case key == ":scheme":
-				q.Scheme = text
-			case !consult.Valid(key, text):
-				l.RaiseError("%q: %q is no header", key, text)
-			case !consult.Framing(key):
-				q.Fields.Append(key, text)
-			}
+// readHeaders reads the request's headers and returns their size in bytes.
+func (o *outboundCall) readHeaders(t *vm.Thread) int {
+	h := &message.Head{Scheme: "http"}
+	size := eachHeader(t, t.CheckTable(3), func(name, value string) {
+		switch {
+		case name == ":method":
+			h.Method = value
+		case name == ":path":
+			h.Path = value
+		case name == ":authority", name == "host":
+			h.Authority = value
+		case name == ":scheme":
+			h.Scheme = value
+		case !consult.Valid(name, value): // See setHeader.
+			abortf("invalid name or value of header %.100q", name)
+		case !consult.Framing(name):
+			h.Fields.Append(name, value)
+		}
+	})
+	if h.Method == "" || h.Path == "" || h.Authority == "" {
+		t.Errorf("http call headers must include ':path', ':method', and ':authority'")
+	}
+	if !consult.Valid(h.Method, h.Path+h.Authority) {
+		abortf("invalid character in ':path', ':method' or ':authority'")
+	}
+	o.head = h
+	return size
+}
+
+func (o *outboundCall) readOptions(t *vm.Thread) {
+	timeout := t.Arg(5)
+	if options := timeout.Table(); options != nil {
+		timeout = options.Field("timeout_ms")
+		o.async = options.Field("asynchronous").Truthy()
+		o.duplicates = options.Field("return_duplicate_headers").Truthy()
+	} else {
+		o.async = t.Arg(6).Truthy()
+	}
+	ms, _ := timeout.Float() // It may be a string from a header or the environment.
+	if ms < 0 {
+		t.Errorf("http call timeout must be >= 0")
+	}
+	o.timeout = time.Duration(min(ms, math.MaxInt32) * float64(time.Millisecond))
+}
+
+func (o *outboundCall) reserve(n int) bool {
+	ok := o.program.memory.Reserve(n)
+	if ok {
+		o.reserved += n
+	}
+	return ok
+}
+
+func (o *outboundCall) release() { o.program.memory.Release(o.reserved) }
+
+// do sends the request. Only the script's memory limits the response.
+func (o *outboundCall) do(ctx context.Context) (*message.Head, []byte, error) {
+	limit := rpc.BodyLimit{Bytes: math.MaxInt32, Reserve: o.reserve}
+	return rpc.DoLimited(ctx, o.clusters, o.cluster, o.head, o.body, limit)
+}
+
+// wait makes the call and pushes the response's headers and body. As in Envoy,
+// a call that fails gets a synthetic 503 or 504 response.
+func (o *outboundCall) wait(t *vm.Thread, c *call) int {
+	defer o.release()
+	var head *message.Head
+	var body []byte
+	var err error
+	start := time.Now()
+	t.Wait(func() {
+		err = consult.Wait(c.x, o.timeout, func(ctx context.Context) (err error) {
+			head, body, err = o.do(ctx)
+			return err
 		})
 	})
-	if q.Method == "" || q.Path == "" || q.Authority == "" || !consult.Valid(q.Method, q.Path+q.Authority) {
-		l.RaiseError("http call headers must include ':path', ':method', and ':authority'")
-	}
-	return q
-}
-
-// answers is the head of an answer as a table. Of a header that is there twice the last counts, unless all are wanted.
-func answers(l *lua.LState, h *message.Head, duplicates bool) *lua.LTable {
-	t := l.NewTable()
-	t.RawSetString(":status", lua.LString(strconv.Itoa(h.Status)))
-	for name, value := range h.Fields.Lines {
-		one := lua.LValue(lua.LString(value))
-		if before := t.RawGetString(name); duplicates && before != lua.LNil {
-			list, ok := before.(*lua.LTable)
-			if !ok {
-				list = l.NewTable()
-				list.Append(before)
-			}
-			list.Append(one)
-			one = list
+	switch {
+	case errors.Is(err, consult.ErrGone) && c.response:
+		// The cause may be a timeout. The client must not get a response that the
+		// script has not finished.
+		c.end(c.x.Reply(filter.Reply{
+			Status: http.StatusGatewayTimeout, Details: "lua_aborted", Cause: failures.NoAnswer,
+			Why: "the request timed out or was canceled while a Lua script waited for an HTTP call",
+		}))
+	case errors.Is(err, consult.ErrGone):
+		c.end(filter.Abandon)
+	case errors.Is(err, rpc.ErrNoMemory), errors.Is(err, rpc.ErrResponseTooLarge):
+		vm.Abort(vm.ErrMemory)
+	case errors.Is(err, context.DeadlineExceeded):
+		head, body = &message.Head{Status: http.StatusGatewayTimeout}, []byte("upstream request timeout")
+	case errors.Is(err, cluster.ErrNoHealthyHost):
+		head, body = &message.Head{Status: http.StatusServiceUnavailable}, []byte("no healthy upstream")
+	case err != nil:
+		reason := "connection termination"
+		if _, ok := errors.AsType[*cluster.ConnectError](err); ok {
+			reason = "remote connection failure"
 		}
-		t.RawSetString(name, one)
+		head = &message.Head{Status: http.StatusServiceUnavailable}
+		body = []byte("upstream connect error or disconnect/reset before headers. reset reason: " + reason)
+	default:
+		head.Fields.Set(header.XEnvoyUpstreamServiceTime, strconv.FormatInt(time.Since(start).Milliseconds(), 10))
 	}
-	return t
+	o.pushHeaders(t, head)
+	if len(body) == 0 {
+		return 1 + t.Return(vm.Value{})
+	}
+	if c.pending == nil { // Otherwise nothing would end an endless loop of calls.
+		t.Grant(stepsPerByte * len(body))
+	}
+	return 1 + t.Return(t.Bytes(body))
 }
 
-// aside makes a call that nobody waits for. When there are too many it is left out, and counted as a mistake.
-func (f *httpFilter) aside(clusters *cluster.Manager, name string, q *message.Head, body []byte, timeout time.Duration) {
-	if f.under.Add(1) > maxAside {
-		f.under.Add(-1)
-		f.mistake(errors.New("more than 100 asynchronous calls are under way: one is left out"))
+// pushHeaders pushes the response's headers as a table. Of a repeated header it
+// keeps the last value, unless the script has requested all of them.
+func (o *outboundCall) pushHeaders(t *vm.Thread, h *message.Head) {
+	table := t.NewTable(0, h.Fields.Len()+1)
+	t.Push(table.Value())
+	consult.Of(h).Lines(func(name, text string) {
+		value := t.String(text)
+		if earlier := table.Field(name); o.duplicates && !earlier.IsNil() {
+			list := earlier.Table()
+			if list == nil {
+				list = t.NewTable(2, 0)
+				t.Append(list, earlier)
+			}
+			t.Append(list, value)
+			value = list.Value()
+		}
+		t.SetField(table, name, value)
+	})
+}
+
+// startAsync starts a call whose request has the given size, and ignores its
+// result.
+func (f *httpFilter) startAsync(o *outboundCall, size int) {
+	if !o.reserve(asyncCallSize + size) {
+		vm.Abort(vm.ErrMemory)
+	}
+	if f.asyncCalls.Add(1) > maxAsyncCalls {
+		f.asyncCalls.Add(-1)
+		o.release()
+		f.errors.Inc()
+		f.warn("dropping an asynchronous HTTP call of a Lua script", "err",
+			fmt.Errorf("%d calls are in flight", maxAsyncCalls))
 		return
 	}
-	if timeout <= 0 {
-		timeout = asideLimit
-	}
 	go func() {
-		defer f.under.Add(-1)
-		ctx, cancel := context.WithTimeout(context.Background(), timeout)
+		defer f.asyncCalls.Add(-1)
+		defer o.release()
+		defer func() {
+			if r := recover(); r != nil {
+				f.warn("an asynchronous HTTP call of a Lua script panicked", "err", r)
+			}
+		}()
+		ctx, cancel := context.WithTimeout(context.Background(), o.timeout)
 		defer cancel()
-		_, _, _ = rpc.Do(ctx, clusters, name, q, body) // whatever comes of it
+		_, _, _ = o.do(ctx)
 	}()
 }

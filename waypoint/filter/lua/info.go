@@ -6,52 +6,48 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-
-	lua "github.com/yuin/gopher-lua"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/lua/vm"
 )
 
-// tableMethods are those of values that scripts only read.
-func tableMethods() map[string]lua.LGFunction {
-	of := valueOf[*structpb.Struct]
-	return map[string]lua.LGFunction{
-		"get":     func(l *lua.LState) int { l.Push(toLua(l, of(l).GetFields()[l.CheckString(2)])); return 1 },
-		"__pairs": func(l *lua.LState) int { return pairsOf(l, of(l)) },
+// metadataMethods returns the methods of read-only metadata.
+func metadataMethods() vm.Library {
+	of := receiver[*structpb.Struct]
+	return vm.Library{
+		"get":     func(t *vm.Thread) int { return t.Return(toLua(t, of(t).GetFields()[t.CheckString(2)])) },
+		"__pairs": func(t *vm.Thread) int { return structPairs(t, of(t)) },
 	}
 }
 
-func (m *machine) ruleMethods() map[string]lua.LGFunction {
-	return map[string]lua.LGFunction{"metadata": func(l *lua.LState) int { return m.give(l, tableClass, valueOf[*structpb.Struct](l)) }}
+func routeMethods() vm.Library {
+	return vm.Library{
+		"metadata": func(t *vm.Thread) int { return running(t).push(t, metadataClass, receiver[*structpb.Struct](t)) },
+	}
 }
 
-// pairsOf goes through a table of the same values.
-func pairsOf(l *lua.LState, s *structpb.Struct) int {
-	l.Push(l.GetGlobal("next"))
-	l.Push(structToLua(l, cmp.Or(s, &structpb.Struct{})))
-	l.Push(lua.LNil)
-	return 3
+// structPairs returns an iterator over a copy of s.
+func structPairs(t *vm.Thread, s *structpb.Struct) int {
+	return t.Return(t.Function(vm.NextEntry), structToLua(t, cmp.Or(s, &structpb.Struct{})), vm.Value{})
 }
 
-func (m *machine) dynamicMethods() map[string]lua.LGFunction {
-	return map[string]lua.LGFunction{
-		"get": func(l *lua.LState) int {
-			l.Push(structToLua(l, m.call.exchange(l).Metadata.Struct(l.CheckString(2))))
-			return 1
+func dynamicMetadataMethods() vm.Library {
+	return vm.Library{
+		"get": func(t *vm.Thread) int {
+			return t.Return(structToLua(t, callOf(t).x.Metadata.Struct(t.CheckString(2))))
 		},
-		"set": func(l *lua.LState) int {
-			v, err := fromLua(l.Get(4), 0)
-			if err != nil {
-				l.RaiseError("%s", err.Error())
-			}
-			namespace, key := l.CheckString(2), l.CheckString(3)
-			m.spend(len(namespace) + len(key) + 256)
-			m.call.change(l, func(x *filter.Exchange) { x.Metadata.Set(namespace, key, v) })
+		"set": func(t *vm.Thread) int {
+			c, namespace, key := callOf(t), t.CheckString(2), t.CheckString(3)
+			converter := converter{t: t}
+			v := converter.convert(t.Arg(4), 0)
+			c.change(t, changeKey{namespace: namespace, key: key}, converter.size, func(x *filter.Exchange) {
+				x.Metadata.Set(namespace, key, v)
+			})
 			return 0
 		},
-		"__pairs": func(l *lua.LState) int { return pairsOf(l, namespaces(&m.call.exchange(l).Metadata)) },
+		"__pairs": func(t *vm.Thread) int { return structPairs(t, namespaces(&callOf(t).x.Metadata)) },
 	}
 }
 
-// namespaces are all of some metadata.
+// namespaces returns all of m as one struct.
 func namespaces(m *filter.Metadata) *structpb.Struct {
 	all := &structpb.Struct{Fields: map[string]*structpb.Value{}}
 	m.Namespaces(func(name string, s *structpb.Struct) bool {
@@ -61,95 +57,100 @@ func namespaces(m *filter.Metadata) *structpb.Struct {
 	return all
 }
 
-func (m *machine) infoMethods() map[string]lua.LGFunction {
-	text := func(of func(x *filter.Exchange) string) lua.LGFunction {
-		return func(l *lua.LState) int { l.Push(lua.LString(of(m.call.exchange(l)))); return 1 }
+func streamInfoMethods() vm.Library {
+	text := func(of func(x *filter.Exchange) string) vm.Native {
+		return func(t *vm.Thread) int {
+			t.Spend(20)
+			return t.Return(t.String(of(callOf(t).x)))
+		}
 	}
-	return map[string]lua.LGFunction{
-		"protocol":               text(func(x *filter.Exchange) string { return string(x.Record.Protocol) }),
-		"routeName":              text(func(x *filter.Exchange) string { x.Route(); return x.Record.RouteName }),
-		"virtualClusterName":     text(func(*filter.Exchange) string { return "" }),
-		"downstreamLocalAddress": text(func(x *filter.Exchange) string { return x.Record.DownstreamLocal.String() }),
-		"downstreamDirectRemoteAddress": text(func(x *filter.Exchange) string {
-			if x.Record.DownstreamDirectRemote.IsValid() {
-				return x.Record.DownstreamDirectRemote.String()
-			}
-			return x.Conn.Remote.String()
+	return vm.Library{
+		"protocol":           text(func(x *filter.Exchange) string { return string(x.Record.Protocol) }),
+		"virtualClusterName": text(func(*filter.Exchange) string { return "" }),
+		"routeName": text(func(x *filter.Exchange) string {
+			x.Route()
+			return x.Record.RouteName
 		}),
-		"downstreamRemoteAddress":      text(func(x *filter.Exchange) string { return x.Record.DownstreamRemote.String() }),
-		"requestedServerName":          text(func(x *filter.Exchange) string { return x.Record.RequestedServerName }),
-		"downstreamDirectLocalAddress": text(func(x *filter.Exchange) string { return x.Conn.Local.String() }),
-		"dynamicMetadata":              func(l *lua.LState) int { return m.give(l, dynamicClass, m) },
-		"downstreamSslConnection":      func(l *lua.LState) int { return m.give(l, sslClass, m) },
-		"filterState":                  func(l *lua.LState) int { return m.give(l, stateClass, m) },
-		"dynamicTypedMetadata":         nothing, "drainConnectionUponCompletion": nothing,
+		"downstreamDirectRemoteAddress": text(func(x *filter.Exchange) string {
+			return cmp.Or(x.Record.DownstreamDirectRemote, x.Conn.Remote).String()
+		}),
+		"downstreamLocalAddress":  text(func(x *filter.Exchange) string { return x.Record.DownstreamLocal.String() }),
+		"downstreamRemoteAddress": text(func(x *filter.Exchange) string { return x.Record.DownstreamRemote.String() }),
+
+		"downstreamDirectLocalAddress":  text(func(x *filter.Exchange) string { return x.Conn.Local.String() }),
+		"requestedServerName":           text(func(x *filter.Exchange) string { return x.Record.RequestedServerName }),
+		"dynamicMetadata":               accessor(dynamicMetadataClass),
+		"downstreamSslConnection":       accessor(sslClass),
+		"filterState":                   accessor(filterStateClass),
+		"dynamicTypedMetadata":          noEffect,
+		"drainConnectionUponCompletion": noEffect,
 	}
 }
 
-func (m *machine) stateMethods() map[string]lua.LGFunction {
-	return map[string]lua.LGFunction{
-		"get": func(l *lua.LState) int {
-			v, ok := m.call.exchange(l).FilterState(l.CheckString(2))
-			return found(l, v, ok)
+func filterStateMethods() vm.Library {
+	return vm.Library{
+		"get": func(t *vm.Thread) int {
+			c := callOf(t)
+			t.Spend(len(c.sizes))
+			v, ok := c.x.FilterState(t.CheckString(2))
+			return optional(t, v, ok)
 		},
-		"set": func(l *lua.LState) int {
-			key, factory, value := l.CheckString(2), l.CheckString(3), textAt(l, 4)
+		"set": func(t *vm.Thread) int {
+			c, key, factory, value := callOf(t), t.CheckString(2), t.CheckString(3), t.CheckString(4)
 			if factory != "envoy.string" && factory != "istio.hashable_string" {
-				l.RaiseError("'%s' does not have an object factory", factory)
+				t.Errorf("'%.100s' does not have an object factory", factory)
 			}
-			m.spend(len(key) + 256)
-			m.call.change(l, func(x *filter.Exchange) { x.State.Set(key, value, filter.NotShared) })
+			c.change(t, changeKey{filterState: true, key: key}, len(value), func(x *filter.Exchange) {
+				x.State.Set(key, value, filter.NotShared)
+			})
 			return 0
 		},
 	}
 }
 
-func (m *machine) connectionMethods() map[string]lua.LGFunction {
-	return map[string]lua.LGFunction{
-		"ssl":        func(l *lua.LState) int { return m.give(l, sslClass, m) },
-		"streamInfo": func(l *lua.LState) int { return m.give(l, infoClass, m) },
+func connectionMethods() vm.Library {
+	return vm.Library{"ssl": accessor(sslClass), "streamInfo": accessor(streamInfoClass)}
+}
+
+func connectionInfoMethods() vm.Library {
+	return vm.Library{
+		"dynamicMetadata": func(t *vm.Thread) int {
+			c := callOf(t)
+			return c.push(t, metadataClass, namespaces(&c.x.Conn.Metadata))
+		},
+		"dynamicTypedMetadata": noEffect,
 	}
 }
 
-func (m *machine) connectionInfoMethods() map[string]lua.LGFunction {
-	return map[string]lua.LGFunction{
-		"dynamicMetadata":      func(l *lua.LState) int { return m.give(l, tableClass, namespaces(&m.call.exchange(l).Conn.Metadata)) },
-		"dynamicTypedMetadata": nothing,
-	}
-}
-
-// sslMethods tell of the tunnel's TLS: who the client is, and who we are. Certificates of a mesh have no subject and no names of hosts.
-func (m *machine) sslMethods() map[string]lua.LGFunction {
-	names := func(of func(x *filter.Exchange) string) lua.LGFunction {
-		return func(l *lua.LState) int {
-			t := l.NewTable()
-			if name := of(m.call.exchange(l)); name != "" {
-				t.Append(lua.LString(name))
+// sslMethods describes the TLS session of the HBONE tunnel. A mesh certificate
+// has a SPIFFE identity, but no subject and no DNS names.
+func sslMethods() vm.Library {
+	list := func(of func(x *filter.Exchange) string) vm.Native {
+		return func(t *vm.Thread) int {
+			names := t.NewTable(1, 0)
+			if name := of(callOf(t).x); name != "" {
+				t.Append(names, t.String(name))
 			}
-			l.Push(t)
-			return 1
+			return t.Return(names.Value())
 		}
 	}
-	none := func(*filter.Exchange) string { return "" }
-	give := func(v lua.LValue) lua.LGFunction { return func(l *lua.LState) int { l.Push(v); return 1 } }
-	known := func(l *lua.LState) int { l.Push(lua.LBool(m.call.exchange(l).Record.PeerPrincipal != "")); return 1 }
-	return map[string]lua.LGFunction{
-		"peerCertificatePresented": known, "peerCertificateValidated": known,
-		"uriSanPeerCertificate":  names(func(x *filter.Exchange) string { return x.Record.PeerPrincipal }),
-		"uriSanLocalCertificate": names(func(x *filter.Exchange) string { return x.Record.LocalPrincipal }),
-		"dnsSansPeerCertificate": names(none), "dnsSansLocalCertificate": names(none),
-		"tlsVersion":                  give(lua.LString("TLSv1.3")),
-		"validFromPeerCertificate":    give(lua.LNumber(0)),
-		"expirationPeerCertificate":   give(lua.LNumber(0)),
-		"ciphersuiteId":               give(lua.LString("0xffff")),
-		"ciphersuiteString":           give(lua.LString("")),
-		"sessionId":                   give(lua.LString("")),
-		"subjectPeerCertificate":      give(lua.LString("")),
-		"subjectLocalCertificate":     give(lua.LString("")),
-		"issuerPeerCertificate":       give(lua.LString("")),
-		"serialNumberPeerCertificate": give(lua.LString("")), "sha256PeerCertificateDigest": give(lua.LString("")),
-		"urlEncodedPemEncodedPeerCertificate": give(lua.LString("")), "urlEncodedPemEncodedPeerCertificateChain": give(lua.LString("")),
-		"serialNumberPeerCertificateIssuer": give(lua.LString("")), "sha256PeerCertificateIssuerDigest": give(lua.LString("")),
-		"oidsPeerCertificate": names(none), "oidsLocalCertificate": names(none), "parsedSubjectPeerCertificate": give(lua.LNil),
+	text := func(s string) vm.Native { return func(t *vm.Thread) int { return t.Return(t.String(s)) } }
+	empty, emptyList := text(""), list(func(*filter.Exchange) string { return "" })
+	zero := func(t *vm.Thread) int { return t.Return(vm.Int(0)) }
+	authenticated := func(t *vm.Thread) int { return t.Return(vm.Bool(callOf(t).x.Record.PeerPrincipal != "")) }
+	return vm.Library{
+		"uriSanPeerCertificate":        list(func(x *filter.Exchange) string { return x.Record.PeerPrincipal }),
+		"uriSanLocalCertificate":       list(func(x *filter.Exchange) string { return x.Record.LocalPrincipal }),
+		"parsedSubjectPeerCertificate": func(t *vm.Thread) int { return t.Return(vm.Value{}) },
+
+		"peerCertificatePresented": authenticated, "peerCertificateValidated": authenticated,
+		"tlsVersion": text("TLSv1.3"), "ciphersuiteId": text("0xffff"), "ciphersuiteString": empty, "sessionId": empty,
+		"validFromPeerCertificate": zero, "expirationPeerCertificate": zero,
+		"dnsSansPeerCertificate": emptyList, "dnsSansLocalCertificate": emptyList,
+		"oidsPeerCertificate": emptyList, "oidsLocalCertificate": emptyList,
+		"subjectPeerCertificate": empty, "subjectLocalCertificate": empty, "issuerPeerCertificate": empty,
+		"serialNumberPeerCertificate": empty, "serialNumberPeerCertificateIssuer": empty,
+		"sha256PeerCertificateDigest": empty, "sha256PeerCertificateIssuerDigest": empty,
+		"urlEncodedPemEncodedPeerCertificate": empty, "urlEncodedPemEncodedPeerCertificateChain": empty,
 	}
 }

@@ -7,9 +7,10 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/lua/vm"
 )
 
-// Scripts are written against LuaJIT. testdata/language.txt has what it does.
+// testdata/language.txt has the results of Envoy's LuaJIT.
 func TestLanguage(t *testing.T) {
 	table, err := os.ReadFile("testdata/language.txt")
 	if err != nil {
@@ -37,7 +38,7 @@ func TestLanguage(t *testing.T) {
 	}
 }
 
-// Whatever a client makes a script look for, and wherever, ends with a value or a mistake of the script's, never one of ours.
+// No subject or pattern that a client chooses may cause an internal error.
 func FuzzText(f *testing.F) {
 	for _, seed := range [][2]string{{"a=1; b=(2)", "(%w+)=%b()"}, {"x y", "%f[%w]()[^%s-]-%1"}, {"", "[]"}, {"%5.2s", "%"}, {`"\x4"\z`, "--[=[\n'\\u{"}} {
 		f.Add(seed[0], seed[1])
@@ -45,18 +46,15 @@ func FuzzText(f *testing.F) {
 	lua, log := build(f, script(`function envoy_on_request(h)
 		local a, b = h:headers():get("a"), h:headers():get("b")
 		for _, f in ipairs{string.find, string.match, string.format, os.date, tonumber, loadstring, function() return a:gsub(b, b) end, function() return a:gmatch(b)() end} do
-			local ok, why = pcall(f, a, b)
-			if not ok and tostring(why):find("runtime error", 1, true) then h:logErr(why) end
+			pcall(f, a, b)
 		end
 	end`))
 	f.Fuzz(func(t *testing.T, a, b string) {
 		log.Reset()
-		lua.Request(filtertest.New("GET", "/", "a: "+a, "b: "+b))
-		if strings.Contains(log.String(), "runtime error") && !strings.Contains(a+b, "runtime error") {
-			t.Error(log)
-		}
-		if strings.Count(plainEscapes(a+b), "\n") != strings.Count(a+b, "\n") {
-			t.Errorf("%q has other lines", plainEscapes(a+b))
+		x := filtertest.New("GET", "/", "a: "+a, "b: "+b)
+		lua.Request(x)
+		if why := x.TakeReply().Why; strings.Contains(why, vm.ErrInternal.Error()) {
+			t.Error(why)
 		}
 	})
 }

@@ -5,29 +5,29 @@ import (
 	"log/slog"
 	"strconv"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/lua/vm"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
-
-	lua "github.com/yuin/gopher-lua"
 )
 
-// class is a kind of object that scripts hold.
+// class is a type of object in Envoy's Lua API.
 type class uint8
 
 const (
 	handleClass class = iota
 	headersClass
 	bufferClass
-	infoClass
-	stateClass
+	streamInfoClass
+	filterStateClass
 	connectionClass
 	connectionInfoClass
 	sslClass
-	dynamicClass
-	tableClass
-	ruleClass // a route, or a virtual host
+	dynamicMetadataClass
+	metadataClass
+	routeClass // also for a virtual host
 	keyClass
 	statsClass
 	counterClass
@@ -36,155 +36,197 @@ const (
 	classCount
 )
 
-// methods are those of a class, with __pairs if its objects can be gone through.
-func (m *machine) methods(c class) map[string]lua.LGFunction {
-	return [classCount]func() map[string]lua.LGFunction{
-		handleClass: m.handleMethods, headersClass: m.headerMethods, bufferClass: m.bufferMethods, infoClass: m.infoMethods, stateClass: m.stateMethods,
-		connectionClass: m.connectionMethods, connectionInfoClass: m.connectionInfoMethods, sslClass: m.sslMethods, dynamicClass: m.dynamicMethods, tableClass: tableMethods,
-		ruleClass: m.ruleMethods, keyClass: keyMethods, statsClass: m.statsMethods, counterClass: counterMethods, gaugeClass: gaugeMethods, histogramClass: histogramMethods,
+// methods returns the methods of a class, including __pairs if it has one.
+func (c class) methods() vm.Library {
+	return [classCount]func() vm.Library{
+		handleClass: handleMethods, headersClass: headerMethods, bufferClass: bufferMethods,
+		streamInfoClass: streamInfoMethods, filterStateClass: filterStateMethods, connectionClass: connectionMethods,
+		connectionInfoClass: connectionInfoMethods, sslClass: sslMethods, dynamicMetadataClass: dynamicMetadataMethods,
+		metadataClass: metadataMethods, routeClass: routeMethods, keyClass: keyMethods, statsClass: statsMethods,
+		counterClass: counterMethods, gaugeClass: gaugeMethods, histogramClass: histogramMethods,
 	}[c]()
 }
 
-// Levels of the log, below and above slog's four.
+// Envoy has two log levels more than slog.
 const (
 	levelTrace    = slog.LevelDebug - 4
 	levelCritical = slog.LevelError + 4
 )
 
-// object makes one. As in Envoy, every object can log.
-func (m *machine) object(c class, value any) *lua.LUserData {
-	if m.classes[c] == nil {
-		methods := m.methods(c)
-		for name, level := range map[string]slog.Level{
-			"logTrace": levelTrace, "logDebug": slog.LevelDebug, "logInfo": slog.LevelInfo, "logWarn": slog.LevelWarn, "logErr": slog.LevelError, "logCritical": levelCritical,
-		} {
-			methods[name] = func(l *lua.LState) int { m.log(level, textAt(l, 2)); return 0 }
-		}
-		index := m.l.SetFuncs(m.l.CreateTable(0, len(methods)), methods)
-		m.classes[c] = m.constants(map[string]lua.LValue{"__index": index, "__pairs": index.RawGetString("__pairs"), "__metatable": lua.LFalse})
+// class returns the metatable of a class. As in Envoy, every object can log.
+func (s *state) class(c class) *vm.Table {
+	if s.classes[c] != nil {
+		return s.classes[c]
 	}
-	return &lua.LUserData{Value: value, Metatable: m.classes[c]}
+	methods := c.methods()
+	for name, level := range map[string]slog.Level{
+		"logTrace": levelTrace, "logDebug": slog.LevelDebug, "logInfo": slog.LevelInfo,
+		"logWarn": slog.LevelWarn, "logErr": slog.LevelError, "logCritical": levelCritical,
+	} {
+		methods[name] = func(t *vm.Thread) int {
+			s.log(t, level, t.CheckString(2))
+			return 0
+		}
+	}
+	index, meta := s.NewLibrary(methods), s.NewTable(0, 3)
+	s.SetField(meta, "__index", index.Value())
+	s.SetField(meta, "__pairs", index.Field("__pairs"))
+	s.SetField(meta, "__metatable", vm.Bool(false))
+	s.Append(s.Registry, meta.Value())
+	s.classes[c] = meta
+	return meta
 }
 
-// give returns a new object to the script.
-func (m *machine) give(l *lua.LState, c class, value any) int {
-	l.Push(m.object(c, value))
-	return 1
+// push pushes a new object, which may keep the call alive, and returns 1.
+func (c *call) push(t *vm.Thread, of class, data any) int {
+	return t.Return(t.NewUserdata(data, c.state.class(of), callSize).Value())
 }
 
-// found returns a text to the script, or nothing if there is none. That is not nil: tostring(headers:get("x")) is a mistake in Envoy too.
-func found(l *lua.LState, text string, ok bool) int {
+// running returns the call that t is running. Objects exist only within calls.
+func running(t *vm.Thread) *call { return t.Host().(*call) }
+
+// receiver returns the data of the object whose method is being called.
+func receiver[T any](t *vm.Thread) T {
+	if u := t.Arg(1).Userdata(); u != nil {
+		if data, ok := u.Data.(T); ok {
+			return data
+		}
+	}
+	t.ArgTypeError(1, "object")
+	panic("unreachable")
+}
+
+// callOf is receiver for the handle and for objects that describe its request.
+func callOf(t *vm.Thread) *call { return receiver[*call](t).checkScope(t) }
+
+// accessor returns a method that returns another object for the same call.
+func accessor(of class) vm.Native {
+	return func(t *vm.Thread) int {
+		c := callOf(t)
+		return c.push(t, of, c)
+	}
+}
+
+// optional returns text to the script, or no value if ok is false. That differs
+// from nil: in Envoy too, tostring(headers:get("x")) fails for a missing header.
+func optional(t *vm.Thread, text string, ok bool) int {
 	if !ok {
 		return 0
 	}
-	l.Push(lua.LString(text))
-	return 1
+	return t.Return(t.String(text))
 }
 
-// valueOf is what the object stands for whose method is called.
-func valueOf[T any](l *lua.LState) T {
-	v, ok := l.CheckUserData(1).Value.(T)
-	if !ok {
-		l.ArgError(1, "an object of another kind")
-	}
-	return v
-}
+// noEffect implements the methods in unsupportedMethods that return nothing.
+func noEffect(*vm.Thread) int { return 0 }
 
-func (m *machine) log(level slog.Level, text string) {
-	if m.call != nil {
-		m.call.f.log(level, text)
-	}
-}
-
-func (m *machine) handleMethods() map[string]lua.LGFunction {
-	about := func(c class) lua.LGFunction { return func(l *lua.LState) int { return m.give(l, c, m) } }
-	rule := func(l *lua.LState) (ofRoute, ofHost *structpb.Struct) {
-		r, _ := m.call.exchange(l).Route()
-		to, _ := r.(*route.Route)
-		if to != nil {
-			ofRoute = m.call.f.metadata(to.Metadata)
+func handleMethods() vm.Library {
+	// configured returns a method that returns an object with a part of the
+	// configuration.
+	configured := func(of class, part func(*call) *structpb.Struct) vm.Native {
+		return func(t *vm.Thread) int {
+			c := callOf(t)
+			return c.push(t, of, part(c))
 		}
-		if to != nil && to.Host != nil {
-			ofHost = m.call.f.metadata(to.Host.Metadata)
-		}
-		return ofRoute, ofHost
 	}
-	return map[string]lua.LGFunction{
-		"headers": func(l *lua.LState) int { l.Push(m.headers); return 1 },
-		"requestHeaders": func(l *lua.LState) int {
-			m.call.exchange(l)
-			return m.give(l, headersClass, &fields{m: m, request: m.call.response})
-		},
-		"body": m.body,
-		"bodyChunks": func(l *lua.LState) int {
-			m.call.unsent(l)
-			l.Push(l.NewFunction(m.nextChunk))
-			return 1
-		},
-		"trailers": m.awaitTrailers, "respond": m.respond, "httpCall": m.httpCall,
-		"metadata":      func(l *lua.LState) int { s, _ := rule(l); return m.give(l, tableClass, s) },
-		"route":         func(l *lua.LState) int { s, _ := rule(l); return m.give(l, ruleClass, s) },
-		"virtualHost":   func(l *lua.LState) int { _, s := rule(l); return m.give(l, ruleClass, s) },
-		"filterContext": func(l *lua.LState) int { m.call.exchange(l); return m.give(l, tableClass, m.call.context) },
-		"stats":         func(l *lua.LState) int { m.call.exchange(l); return m.give(l, statsClass, m.call.f.stats) },
-		"streamInfo":    about(infoClass), "connection": about(connectionClass), "connectionStreamInfo": about(connectionInfoClass),
-		"clearRouteCache": func(l *lua.LState) int { m.call.exchange(l).ClearRoute(); return 0 },
-		"base64Escape": func(l *lua.LState) int {
-			text := textAt(l, 2)
-			m.spend(2 * len(text))
-			l.Push(lua.LString(base64.StdEncoding.EncodeToString([]byte(text))))
-			return 1
-		},
-		"base64Decode": func(l *lua.LState) int {
-			text := textAt(l, 2)
-			m.spend(len(text))
-			plain, ok := fromBase64(text)
-			if ok {
-				l.Push(lua.LString(plain))
-			} else {
-				l.Push(lua.LNil)
+	return vm.Library{
+		"headers": func(t *vm.Thread) int {
+			c := callOf(t)
+			if c.headers.Meta == nil {
+				c.fields.call = c
+				c.headers = vm.Userdata{Data: &c.fields, Meta: c.state.class(headersClass), Size: callSize}
 			}
-			return 1
+			return t.Return(c.headers.Value())
 		},
-		"timestamp":       func(l *lua.LState) int { l.Push(lua.LNumber(m.timestamp(l))); return 1 },
-		"timestampString": func(l *lua.LState) int { l.Push(lua.LString(strconv.FormatInt(m.timestamp(l), 10))); return 1 },
-		"importPublicKey": m.importPublicKey, "verifySignature": verifySignature, "setUpstreamOverrideHost": nothing,
+		"requestHeaders": func(t *vm.Thread) int {
+			c := callOf(t)
+			return c.push(t, headersClass, &fields{call: c, request: c.response})
+		},
+		"body": wholeBody, "bodyChunks": bodyChunks, "trailers": awaitTrailers,
+		"respond": respond, "httpCall": httpCall,
+
+		"metadata":             configured(metadataClass, (*call).routeMetadata),
+		"route":                configured(routeClass, (*call).routeMetadata),
+		"virtualHost":          configured(routeClass, (*call).hostMetadata),
+		"filterContext":        configured(metadataClass, func(c *call) *structpb.Struct { return c.context }),
+		"streamInfo":           accessor(streamInfoClass),
+		"connection":           accessor(connectionClass),
+		"connectionStreamInfo": accessor(connectionInfoClass),
+		"stats": func(t *vm.Thread) int {
+			c := callOf(t)
+			return c.push(t, statsClass, c.f.stats)
+		},
+		"clearRouteCache": func(t *vm.Thread) int {
+			t.Spend(500) // for matching the routes again
+			callOf(t).x.ClearRoute()
+			return 0
+		},
+		"timestamp":       func(t *vm.Thread) int { return t.Return(vm.Number(float64(timestamp(t)))) },
+		"timestampString": func(t *vm.Thread) int { return t.Return(t.String(strconv.FormatInt(timestamp(t), 10))) },
+
+		"base64Escape": base64Escape, "base64Decode": base64Decode,
+		"importPublicKey": importPublicKey, "verifySignature": verifySignature, "setUpstreamOverrideHost": noEffect,
 	}
 }
 
-// nothing is a method that has no effect here, which the census says.
-func nothing(*lua.LState) int { return 0 }
+func (c *call) route() *route.Route {
+	r, _ := c.x.Route()
+	matched, _ := r.(*route.Route)
+	return matched
+}
 
-// fromBase64 is as lenient as Envoy: spaces are passed over, and padding may be missing, or be dots.
-func fromBase64(text string) (plain []byte, ok bool) {
-	text = strings.ReplaceAll(strings.Join(strings.Fields(text), ""), ".", "=")
+func (c *call) routeMetadata() *structpb.Struct {
+	if r := c.route(); r != nil {
+		return c.f.metadata(r.Metadata)
+	}
+	return nil
+}
+
+func (c *call) hostMetadata() *structpb.Struct {
+	if r := c.route(); r != nil && r.Host != nil {
+		return c.f.metadata(r.Host.Metadata)
+	}
+	return nil
+}
+
+// microseconds is the value of EnvoyTimestampResolution.MICROSECOND.
+const microseconds = 1
+
+func timestamp(t *vm.Thread) int64 {
+	if t.OptInt(2, 0) == microseconds {
+		return time.Now().UnixMicro()
+	}
+	return time.Now().UnixMilli()
+}
+
+func base64Escape(t *vm.Thread) int {
+	text := t.CheckString(2)
+	t.Spend(len(text) / 4)
+	t.Scratch(len(text) + base64.StdEncoding.EncodedLen(len(text)))
+	return t.Return(t.Bytes(base64.StdEncoding.AppendEncode(nil, []byte(text))))
+}
+
+// base64Decode is as lenient as Envoy's: it ignores white space, and padding may
+// be missing or consist of dots.
+func base64Decode(t *vm.Thread) int {
+	text := t.CheckString(2)
+	t.Spend(len(text))
+	t.Scratch(2 * len(text))
+	text = strings.Map(func(r rune) rune {
+		switch r {
+		case ' ', '\t', '\n', '\v', '\f', '\r':
+			return -1
+		case '.':
+			return '='
+		}
+		return r
+	}, text)
 	encoding := base64.RawStdEncoding
 	if strings.HasSuffix(text, "=") {
 		encoding = base64.StdEncoding
 	}
 	plain, err := encoding.DecodeString(text)
-	return plain, err == nil
-}
-
-func (m *machine) bufferMethods() map[string]lua.LGFunction {
-	of := valueOf[*buffer]
-	return map[string]lua.LGFunction{
-		"length": func(l *lua.LState) int { l.Push(lua.LNumber(len(of(l).bytes))); return 1 },
-		"getBytes": func(l *lua.LState) int {
-			b, from, n := of(l), l.CheckInt(2), l.CheckInt(3)
-			if from < 0 || n < 0 || n > len(b.bytes) || from > len(b.bytes)-n {
-				l.RaiseError("index/length must be >= 0 and (index + length) must be <= buffer size")
-			}
-			m.spend(n)
-			l.Push(lua.LString(b.bytes[from : from+n]))
-			return 1
-		},
-		"setBytes": func(l *lua.LState) int {
-			b := of(l)
-			b.bytes, b.changed = []byte(textAt(l, 2)), true
-			m.spend(len(b.bytes))
-			l.Push(lua.LNumber(len(b.bytes)))
-			return 1
-		},
+	if err != nil {
+		return t.Return(vm.Value{})
 	}
+	return t.Return(t.Bytes(plain))
 }

@@ -1,113 +1,121 @@
 package lua
 
 import (
+	"errors"
 	"strings"
 	"sync"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
-
-	lua "github.com/yuin/gopher-lua"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/lua/vm"
 )
 
-// ownStats are the statistics that scripts make, http.lua.NAME: all scripts share them. They may be used from any goroutine.
-type ownStats struct {
+// scriptStats holds the statistics that scripts create, named http.lua.NAME.
+// All scripts share the names. It is safe for concurrent use.
+type scriptStats struct {
 	all *metrics.Stats
 
-	mu    sync.Mutex
-	gauge map[string]bool // of each name, whether it is one; otherwise a counter
-	size  int             // of the names, in bytes
+	mu      sync.Mutex
+	isGauge map[string]bool // false for a counter
 }
 
-// maxStatNames bounds them, with 64 bytes more for each: a script may make names of what clients send.
-const maxStatNames = 1 << 20
+const (
+	// maxStatBytes limits the statistics that one script creates, because it may
+	// derive their names from requests and they are never removed.
+	maxStatBytes = 1 << 20
+	// statSize is the memory of a statistic without its name.
+	statSize = 64
+)
 
-func newOwnStats(all *metrics.Stats) *ownStats {
-	return &ownStats{all: all, gauge: map[string]bool{"executions": false, "errors": false}}
+var errTooManyStats = errors.New("the script exceeded its limit of 1 MiB for the names of statistics")
+
+func newScriptStats(all *metrics.Stats) *scriptStats {
+	return &scriptStats{all: all, isGauge: map[string]bool{"executions": false, "errors": false}}
 }
 
-// name returns what a statistic of a script's is called.
-func (s *ownStats) name(l *lua.LState, name string, gauge bool) string {
+// register records a script's statistic and returns its full name.
+func (s *scriptStats) register(t *vm.Thread, name string, gauge bool) string {
+	t.Spend(50 + len(name))
 	name = strings.Map(func(r rune) rune {
 		if r <= ' ' || r == '{' || r == '}' || r == ':' {
 			return '_'
 		}
 		return r
 	}, name)
+	p := running(t).state.program
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	is, known := s.gauge[name]
-	switch {
-	case known && is != gauge:
-		l.RaiseError("%q is a statistic of another kind", name)
-	case !known && s.size+len(name)+64 > maxStatNames:
-		l.RaiseError("the names of all scripts' statistics have more than 1 MiB")
+	switch isGauge, known := s.isGauge[name]; {
+	case known && isGauge != gauge:
+		abortf("statistic %.100q already exists with another type", name)
+	case !known && p.statBytes+len(name)+statSize > maxStatBytes:
+		vm.Abort(errTooManyStats)
 	case !known:
-		s.gauge[strings.Clone(name)] = gauge
-		s.size += len(name) + 64
+		s.isGauge[strings.Clone(name)] = gauge
+		p.statBytes += len(name) + statSize
 	}
 	return "http.lua." + name
 }
 
-// histogram is the sum of what was recorded, and how often.
+// histogram has only the sum and the number of the recorded values.
 type histogram struct{ sum, count *metrics.Counter }
 
-// statsMethods are those of handle:stats().
-func (m *machine) statsMethods() map[string]lua.LGFunction {
-	counter := func(l *lua.LState, name string) *metrics.Counter {
-		own := valueOf[*ownStats](l)
-		return own.all.Counter(own.name(l, name, false))
+// statsMethods returns the methods of handle:stats().
+func statsMethods() vm.Library {
+	counter := func(t *vm.Thread, suffix string) *metrics.Counter {
+		s := receiver[*scriptStats](t)
+		return s.all.Counter(s.register(t, t.CheckString(2)+suffix, false))
 	}
-	return map[string]lua.LGFunction{
-		"counter": func(l *lua.LState) int { return m.give(l, counterClass, counter(l, textAt(l, 2))) },
-		"gauge": func(l *lua.LState) int {
-			own := valueOf[*ownStats](l)
-			return m.give(l, gaugeClass, own.all.Gauge(own.name(l, textAt(l, 2), true)))
+	return vm.Library{
+		"counter": func(t *vm.Thread) int { return running(t).push(t, counterClass, counter(t, "")) },
+		"gauge": func(t *vm.Thread) int {
+			s := receiver[*scriptStats](t)
+			return running(t).push(t, gaugeClass, s.all.Gauge(s.register(t, t.CheckString(2), true)))
 		},
-		"histogram": func(l *lua.LState) int {
-			switch unit := l.OptString(3, "unspecified"); unit {
+		"histogram": func(t *vm.Thread) int {
+			switch unit := t.OptString(3, "unspecified"); unit {
 			case "ms", "milliseconds", "microseconds", "nanoseconds", "bytes", "unspecified":
 			default:
-				l.RaiseError("invalid histogram unit '%s'", unit)
+				t.Errorf("invalid histogram unit '%.100s'", unit)
 			}
-			return m.give(l, histogramClass, histogram{counter(l, textAt(l, 2)+"_sum"), counter(l, textAt(l, 2)+"_count")})
+			return running(t).push(t, histogramClass, histogram{counter(t, "_sum"), counter(t, "_count")})
 		},
 	}
 }
 
-// amount is what a statistic is changed by.
-func amount(l *lua.LState) int64 {
-	n := int64(numberAt(l, 2))
+// amount returns the argument by which a statistic changes.
+func amount(t *vm.Thread) int64 {
+	n := int64(t.CheckNumber(2))
 	if n < 0 {
-		l.RaiseError("the amount must be non-negative")
+		t.Errorf("the amount must be non-negative")
 	}
 	return n
 }
 
-func counterMethods() map[string]lua.LGFunction {
-	of := valueOf[*metrics.Counter]
-	return map[string]lua.LGFunction{
-		"inc":   func(l *lua.LState) int { of(l).Inc(); return 0 },
-		"add":   func(l *lua.LState) int { of(l).Add(uint64(amount(l))); return 0 }, //nolint:gosec // never negative
-		"value": func(l *lua.LState) int { l.Push(lua.LNumber(of(l).Value())); return 1 },
+func counterMethods() vm.Library {
+	of := receiver[*metrics.Counter]
+	return vm.Library{
+		"inc":   func(t *vm.Thread) int { of(t).Inc(); return 0 },
+		"add":   func(t *vm.Thread) int { of(t).Add(uint64(amount(t))); return 0 },
+		"value": func(t *vm.Thread) int { return t.Return(vm.Number(float64(of(t).Value()))) },
 	}
 }
 
-func gaugeMethods() map[string]lua.LGFunction {
-	of := valueOf[*metrics.Gauge]
-	return map[string]lua.LGFunction{
-		"inc":   func(l *lua.LState) int { of(l).Add(1); return 0 },
-		"dec":   func(l *lua.LState) int { of(l).Add(-1); return 0 },
-		"add":   func(l *lua.LState) int { of(l).Add(amount(l)); return 0 },
-		"sub":   func(l *lua.LState) int { of(l).Add(-amount(l)); return 0 },
-		"set":   func(l *lua.LState) int { of(l).Set(uint64(amount(l))); return 0 }, //nolint:gosec // never negative
-		"value": func(l *lua.LState) int { l.Push(lua.LNumber(of(l).Value())); return 1 },
+func gaugeMethods() vm.Library {
+	of := receiver[*metrics.Gauge]
+	return vm.Library{
+		"inc":   func(t *vm.Thread) int { of(t).Add(1); return 0 },
+		"dec":   func(t *vm.Thread) int { of(t).Add(-1); return 0 },
+		"add":   func(t *vm.Thread) int { of(t).Add(amount(t)); return 0 },
+		"sub":   func(t *vm.Thread) int { of(t).Add(-amount(t)); return 0 },
+		"set":   func(t *vm.Thread) int { of(t).Set(uint64(amount(t))); return 0 },
+		"value": func(t *vm.Thread) int { return t.Return(vm.Number(float64(of(t).Value()))) },
 	}
 }
 
-func histogramMethods() map[string]lua.LGFunction {
-	return map[string]lua.LGFunction{"recordValue": func(l *lua.LState) int {
-		h := valueOf[histogram](l)
-		h.sum.Add(uint64(amount(l))) //nolint:gosec // never negative
+func histogramMethods() vm.Library {
+	return vm.Library{"recordValue": func(t *vm.Thread) int {
+		h := receiver[histogram](t)
+		h.sum.Add(uint64(amount(t)))
 		h.count.Inc()
 		return 0
 	}}

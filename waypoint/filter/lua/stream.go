@@ -1,103 +1,139 @@
 package lua
 
 import (
-	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"sync"
 
-	lua "github.com/yuin/gopher-lua"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/lua/vm"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
-// stream runs a script that looks at a body while it passes (bodyChunks), or waits for what follows it (trailers). The script is a coroutine: it rests between
-// pieces, and keeps its machine until it has ended.
+// stream feeds a body to a script that has called bodyChunks or trailers. The
+// script yields between chunks, and the headers are sent on when it first does.
 type stream struct {
-	m      *machine
-	thread *lua.LState
-	f      *lua.LFunction
-	skips  bool           // the script rests for the trailers, and not for a piece
-	ended  bool           // the message has: no further piece comes
-	tail   *header.Fields // its trailers then
-	over   bool           // the script has ended
+	// mu keeps close from running while Data has unlocked the state.
+	mu       sync.Mutex
+	call     *call
+	awaits   awaited
+	ended    bool           // no further chunk follows
+	trailers *header.Fields // set together with ended
+	lent     int            // the size of the last chunk that the script replaced
+	err      error          // why the script failed
 }
 
-// passing is how often a script may copy a body that passes without that counting.
-const passing = 4
+type awaited uint8
 
-// start runs a script up to the first piece that it waits for.
-func (c *call) start(m *machine, f *lua.LFunction) {
-	thread, _ := m.l.NewThread()
-	thread.SetContext(m)
-	s := &stream{m: m, thread: thread, f: f, ended: !c.x.HasBody()}
-	c.stream = s
-	c.finish(s.resume(m.handle))
-	if !s.over {
-		if !m.code.keepsLength {
-			c.head.Fields.Del(header.ContentLength)
-		}
-		c.x.PassBody(s)
-		c.detach()
+const (
+	awaitsNothing awaited = iota // the script is running or has finished
+	awaitsChunk
+	awaitsTrailers
+)
+
+// startStream connects the waiting script to the body.
+func (c *call) startStream() {
+	if c.state.program.changesBodies {
+		c.head.Fields.Del(header.ContentLength)
 	}
+	c.x.PassBody(c.stream)
+	c.x.OnEnd(c.stream.close)
+	c.detach()
 }
 
-// resume lets the script go on with a value.
-func (s *stream) resume(v lua.LValue) error {
-	err := s.m.protected(func() error {
-		state, err, _ := s.m.l.Resume(s.thread, s.f, v)
-		s.over = state != lua.ResumeYield
-		return err
-	})
-	if s.over = s.over || err != nil; s.over {
-		s.m.leave()
+// Data implements filter.Body.
+func (s *stream) Data(p []byte, trailers *header.Fields) ([]byte, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.call
+	if c == nil {
+		return nil, errEnded
 	}
-	return err
-}
-
-// Data shows the script a piece.
-func (s *stream) Data(p []byte, tail *header.Fields) ([]byte, error) {
-	s.ended, s.tail = tail != nil, tail
-	if s.over || s.skips && !s.ended {
+	s.ended, s.trailers = trailers != nil, trailers
+	if s.awaits == awaitsNothing || s.awaits == awaitsTrailers && !s.ended {
 		return p, nil
 	}
-	c := s.m.call
-	// Steps and comparisons are for each piece. Text may stay, so it counts for all, beyond a few copies of what passes.
-	s.m.steps, s.m.compared, s.m.made = 0, 0, max(s.m.made-passing*len(p), 0)
-	var err error
-	piece := &buffer{bytes: p}
-	if s.skips {
-		err = s.resume(s.m.trailers())
-	} else {
-		err = s.resume(s.m.object(bufferClass, piece))
+	c.state.Lock()
+	defer c.state.Unlock()
+	chunk := &buffer{call: c, bytes: p}
+	_, s.err = c.resume(c.state.program.steps+stepsPerByte*len(p), func(t *vm.Thread) {
+		awaited := s.awaits
+		s.awaits = awaitsNothing
+		c.keep(t, -s.lent)
+		if awaited == awaitsChunk {
+			c.push(t, bufferClass, chunk)
+		} else {
+			c.pushTrailers(t, trailers)
+		}
+	})
+	p, s.lent = chunk.bytes, chunk.owned()
+	chunk.bytes, chunk.expired = nil, true
+	if s.err != nil {
+		if reply := c.f.handleError(s.err); reply != nil {
+			return nil, reply
+		}
 	}
-	if err != nil {
-		c.f.mistake(err)
-	}
-	return piece.bytes, nil
+	return p, nil
 }
 
-// nextChunk is the iterator of bodyChunks().
-func (m *machine) nextChunk(l *lua.LState) int {
-	s := m.call.stream
-	if s.ended {
-		l.Push(lua.LNil)
-		return 1
-	}
-	s.skips = false
-	return l.Yield()
+// close releases the script's task when the request is over.
+func (s *stream) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.call
+	c.state.Lock()
+	defer c.state.Unlock()
+	c.closeTask(s.err)
+	s.call = nil
+	c.forget()
 }
 
-// awaitTrailers is trailers().
-func (m *machine) awaitTrailers(l *lua.LState) int {
-	s := m.call.stream
-	if s.ended {
-		l.Push(m.trailers())
-		return 1
+// bodyEnd reports whether the whole body has been read, and returns the trailers.
+func (c *call) bodyEnd() (trailers *header.Fields, ended bool) {
+	switch {
+	case c.pending != nil:
+		return c.stream.trailers, c.stream.ended
+	case c.body != nil:
+		return c.x.Trailer(), true
 	}
-	s.skips = true
-	return l.Yield()
+	return nil, !c.x.HasBody()
 }
 
-// trailers are nil where there are none.
-func (m *machine) trailers() lua.LValue {
-	if tail := m.call.stream.tail; tail != nil && tail.Len() > 0 {
-		return m.object(headersClass, &fields{m: m, tail: tail})
+// await suspends the script until Data resumes it.
+func (c *call) await(t *vm.Thread, what awaited) int {
+	if !t.IsTask() {
+		abortf("a coroutine cannot wait for body chunks or trailers")
 	}
-	return lua.LNil
+	n := t.Yield(0)
+	if c.stream == nil {
+		c.stream = &stream{call: c}
+	}
+	c.stream.awaits = what
+	return n
+}
+
+// bodyChunks implements handle:bodyChunks().
+func bodyChunks(t *vm.Thread) int {
+	c := callOf(t)
+	c.checkUnsent(t, "call bodyChunks()")
+	return t.Return(t.Function(func(t *vm.Thread) int {
+		if _, ended := c.checkScope(t).bodyEnd(); ended {
+			return t.Return(vm.Value{})
+		}
+		return c.await(t, awaitsChunk)
+	}, c.handle.Value()))
+}
+
+// awaitTrailers implements handle:trailers().
+func awaitTrailers(t *vm.Thread) int {
+	c := callOf(t)
+	if trailers, ended := c.bodyEnd(); ended {
+		return c.pushTrailers(t, trailers)
+	}
+	return c.await(t, awaitsTrailers)
+}
+
+// pushTrailers pushes the trailers, or nil if there are none.
+func (c *call) pushTrailers(t *vm.Thread, trailers *header.Fields) int {
+	if trailers == nil || trailers.Len() == 0 {
+		return t.Return(vm.Value{})
+	}
+	return c.push(t, headersClass, &fields{call: c, trailers: trailers})
 }

@@ -1,91 +1,108 @@
 package lua
 
 import (
-	"errors"
-
 	"google.golang.org/protobuf/types/known/structpb"
 
-	lua "github.com/yuin/gopher-lua"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/lua/vm"
 )
 
-// maxNested is how deep a value of metadata may be.
-const maxNested = 32
-
-var errValue = errors.New("metadata takes strings, numbers, booleans and tables of these")
-
-// toLua makes a value of metadata one of Lua's.
-func toLua(l *lua.LState, v *structpb.Value) lua.LValue {
+// toLua converts a metadata value.
+func toLua(t *vm.Thread, v *structpb.Value) vm.Value {
+	t.Spend(10)
 	switch k := v.GetKind().(type) {
 	case *structpb.Value_StringValue:
-		return lua.LString(k.StringValue)
+		return t.String(k.StringValue)
 	case *structpb.Value_NumberValue:
-		return lua.LNumber(k.NumberValue)
+		return vm.Number(k.NumberValue)
 	case *structpb.Value_BoolValue:
-		return lua.LBool(k.BoolValue)
+		return vm.Bool(k.BoolValue)
 	case *structpb.Value_StructValue:
-		return structToLua(l, k.StructValue)
+		return structToLua(t, k.StructValue)
 	case *structpb.Value_ListValue:
-		t := l.NewTable()
-		for _, one := range k.ListValue.GetValues() {
-			t.Append(toLua(l, one))
+		list := t.NewTable(len(k.ListValue.GetValues()), 0)
+		for i, element := range k.ListValue.GetValues() {
+			t.Set(list, vm.Int(i+1), toLua(t, element))
 		}
-		return t
+		return list.Value()
 	}
-	return lua.LNil
+	return vm.Value{}
 }
 
-func structToLua(l *lua.LState, s *structpb.Struct) lua.LValue {
+func structToLua(t *vm.Thread, s *structpb.Struct) vm.Value {
 	if s == nil {
-		return lua.LNil
+		return vm.Value{}
 	}
-	t := l.NewTable()
+	table := t.NewTable(0, len(s.GetFields()))
 	for name, v := range s.GetFields() {
-		t.RawSetString(name, toLua(l, v))
+		t.SetField(table, name, toLua(t, v))
 	}
-	return t
+	return table.Value()
 }
 
-// fromLua is the reverse. A table whose keys are 1, 2, 3 … becomes a list.
-func fromLua(v lua.LValue, depth int) (*structpb.Value, error) {
-	if depth > maxNested {
-		return nil, errors.New("the table is nested too deep")
+const (
+	// maxNesting is the depth to which protobuf decoders accept messages. It also
+	// stops the conversion of a table that contains itself.
+	maxNesting = 100
+	// nodeSize is the memory of one metadata value without its text, in bytes.
+	nodeSize = 128
+)
+
+// converter turns Lua values into metadata and adds up the memory of the result.
+type converter struct {
+	t    *vm.Thread
+	size int
+}
+
+// convert converts v. A table with the keys 1, 2, 3 and so on becomes a list.
+func (c *converter) convert(v vm.Value, depth int) *structpb.Value {
+	if depth > maxNesting {
+		abortf("metadata is nested more than %d levels deep", maxNesting)
 	}
-	switch v := v.(type) {
-	case *lua.LNilType:
-		return structpb.NewNullValue(), nil
-	case lua.LString:
-		return structpb.NewStringValue(string(v)), nil
-	case lua.LNumber:
-		return structpb.NewNumberValue(float64(v)), nil
-	case lua.LBool:
-		return structpb.NewBoolValue(bool(v)), nil
-	case *lua.LTable:
-		if n := v.Len(); n > 0 {
-			list := &structpb.ListValue{}
-			for i := 1; i <= n; i++ {
-				one, err := fromLua(v.RawGetInt(i), depth+1)
-				if err != nil {
-					return nil, err
-				}
-				list.Values = append(list.Values, one)
-			}
-			return structpb.NewListValue(list), nil
+	c.charge(nodeSize)
+	switch v.Kind() {
+	case vm.KindNil:
+		return structpb.NewNullValue()
+	case vm.KindFalse, vm.KindTrue:
+		return structpb.NewBoolValue(v.Truthy())
+	case vm.KindNumber:
+		n, _ := v.Float()
+		return structpb.NewNumberValue(n)
+	case vm.KindString:
+		return structpb.NewStringValue(c.text(v))
+	case vm.KindTable:
+		return c.convertTable(v.Table(), depth+1)
+	}
+	c.t.Errorf("unexpected type '%s' in dynamicMetadata", v.Kind())
+	return nil
+}
+
+func (c *converter) convertTable(table *vm.Table, depth int) *structpb.Value {
+	if table.Len() > 0 {
+		list := &structpb.ListValue{}
+		for i := 1; i <= table.Len(); i++ {
+			list.Values = append(list.Values, c.convert(table.Get(vm.Int(i)), depth))
 		}
-		out := &structpb.Struct{Fields: map[string]*structpb.Value{}}
-		var wrong error
-		v.ForEach(func(key, value lua.LValue) {
-			one, err := fromLua(value, depth+1)
-			name, ok := textOf(key)
-			if !ok {
-				err = errValue
-			}
-			if err != nil {
-				wrong = err
-				return
-			}
-			out.Fields[name] = one
-		})
-		return structpb.NewStructValue(out), wrong
+		return structpb.NewListValue(list)
 	}
-	return nil, errValue
+	out := &structpb.Struct{Fields: map[string]*structpb.Value{}}
+	c.charge(2 * nodeSize) // the map
+	for key, v := c.t.Next(table, vm.Value{}); !key.IsNil(); key, v = c.t.Next(table, key) {
+		out.Fields[c.text(key)] = c.convert(v, depth)
+	}
+	return structpb.NewStructValue(out)
+}
+
+func (c *converter) text(v vm.Value) string {
+	text, ok := v.Text()
+	if !ok {
+		c.t.Errorf("unexpected type %s in table key (only string keys are supported)", v.Kind())
+	}
+	c.charge(len(text))
+	return text
+}
+
+func (c *converter) charge(bytes int) {
+	c.t.Spend(bytes / 8)
+	c.t.Scratch(bytes)
+	c.size += bytes
 }

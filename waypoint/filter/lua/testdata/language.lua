@@ -1,6 +1,6 @@
--- Answers with the values of a line of language.txt.
+-- Responds with the values of one expression of language.txt.
 local function show(ok, ...)
-  if not ok then return "a mistake" end
+  if not ok then return "error" end
   local values = {...}
   for i = 1, select("#", ...) do values[i] = tostring(values[i]) end
   return table.concat(values, " | ")
