@@ -71,6 +71,10 @@ type Reply struct {
 	Header http.Header
 	// Why goes to the access log, as the details of the answer, with "_" for spaces; empty: the extension's name.
 	Why string
+	// RateLimited marks the reply as the result of a rate limit. It gets the response
+	// flag RL, the details and the failure cause "rate_limited", and the gRPC status
+	// RESOURCE_EXHAUSTED. Why then appears only in the proxy's log and the admin UI.
+	RateLimited bool
 }
 
 // Middleware makes a filter of a middleware for net/http: next is the rest of the waypoint, with the endpoint behind it. name has lower-case letters, digits and

@@ -3,6 +3,7 @@ package waypoint
 import (
 	"math"
 	"runtime/metrics"
+	"strconv"
 	"strings"
 	"time"
 
@@ -48,6 +49,13 @@ func (s *Server) figures() []figures.Figure {
 		figures.Counter("refused_requests_total", x.Refused.Load, "Requests that failed closed with status 500 because of unsupported configuration."),
 		figures.Counter("mirrored_requests_total", x.Mirrors.Load, "Mirrored requests sent."),
 		figures.Counter("mirrored_requests_left_out_total", x.MirrorsLeftOut.Load, "Requests not mirrored because the mirror cluster does not exist or the request is a protocol upgrade."),
+		{Name: "rate_limited_requests_total", Labels: []string{"plugin", "limit", "dry_run"}, Type: counter,
+			Help: "Requests that exceeded a limit of the built-in rate limit filter.",
+			Values: func(show figures.Show) {
+				for series, n := range out.rateLimits.Exceeded {
+					show(float64(n), series.Plugin, series.Limit, strconv.FormatBool(series.DryRun))
+				}
+			}},
 		{Name: "failures_total", Labels: []string{"cause"}, Type: counter, Help: "Failed requests and TCP sessions by cause, excluding policy denials. The causes are listed in docs/guides/troubleshooting.md.",
 			Values: func(show figures.Show) {
 				for cause, n := range out.failures.Counts() { // all of them: a rate needs to see the first one come

@@ -86,3 +86,16 @@ func TestMiddlewareMeetsAPush(t *testing.T) {
 		})
 	}
 }
+
+// A custom build's own filter named "ratelimit" takes precedence over the built-in one.
+func TestCustomRateLimitFilterIsKept(t *testing.T) {
+	m := sampleMesh(t, withoutPolicy, withPlugin)
+	m.extensions = append(m.extensions, extend.Filter("ratelimit", func(c struct{ Status int }) extend.Hooks {
+		return extend.Hooks{Request: func(*extend.Request) *extend.Reply { return &extend.Reply{Status: c.Status} }}
+	}))
+	m.pushPlugin("oci://gowaypoint.invalid/ratelimit", `{"Status": 418}`)
+	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	if status, _ := do(t, m.client("sleep").http(httpVIP), "GET", "http://helloworld/hello", ""); status != 418 {
+		t.Errorf("got status %d, want the custom filter's 418", status)
+	}
+}

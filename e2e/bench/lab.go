@@ -148,7 +148,7 @@ func (l *Lab) measure(ctx context.Context, s subject.Subject, row Row, cpus []in
 		}
 	}
 	if row.filter != nil {
-		e := extension{config: &c, target: target, request: get, backend: b, processor: netip.AddrPortFrom(l.network(5), 0)}
+		e := extension{isEnvoy: s.Vanilla, config: &c, target: target, request: get, backend: b, processor: netip.AddrPortFrom(l.network(5), 0)}
 		defer e.close()
 		if err := row.filter(ctx, &e); err != nil {
 			return nil, err

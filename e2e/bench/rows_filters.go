@@ -14,6 +14,7 @@ import (
 	// The types that the configuration names, for the control plane's reading of it.
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/buffer/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/local_ratelimit/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/wasm/v3"
 
@@ -39,11 +40,17 @@ func filterRows() []Row {
 			Name: "wasm-2x50", What: "like 2x50, with a Rust Wasm plugin that reads and adds a request header and sees the response",
 			filter: useWasm, run: closed(2, 50),
 		},
+		{
+			Name:   "ratelimit-2x50",
+			What:   "like 2x50, with the built-in total and per-client rate limits; Envoy runs local_ratelimit with a total limit only",
+			filter: useRateLimit, run: closed(2, 50),
+		},
 	}
 }
 
 // extension is what a row's filter may change before the proxy starts.
 type extension struct {
+	isEnvoy   bool
 	config    *mesh.Config
 	target    load.Target
 	request   *load.Request
@@ -92,6 +99,29 @@ func useWasm(ctx context.Context, e *extension) error {
 		"runtime": "envoy.wasm.runtime.v8",
 		"code":    map[string]any{"local": map[string]any{"filename": filepath.Join(root, "waypoint/filter/wasm/testdata/plugin.wasm")}},
 	}}})
+	return nil
+}
+
+// useRateLimit sets limits that the load never reaches.
+func useRateLimit(_ context.Context, e *extension) error {
+	if e.isEnvoy {
+		always := map[string]any{"default_value": map[string]any{"numerator": 100}}
+		e.add("local_ratelimit.v3.LocalRateLimit", map[string]any{
+			"stat_prefix": "limit", "filter_enabled": always, "filter_enforced": always,
+			"token_bucket": map[string]any{"max_tokens": 1e6, "tokens_per_fill": 1e6, "fill_interval": "1s"},
+		})
+		return nil
+	}
+	e.add("wasm.v3.Wasm", map[string]any{"config": map[string]any{
+		"name": "default.limits",
+		"configuration": map[string]any{
+			"@type": "type.googleapis.com/google.protobuf.StringValue",
+			"value": `{"limits": [{"rate": "1000000/s"}, {"rate": "1000000/s", "per": "client"}]}`,
+		},
+		"vm_config": map[string]any{"code": map[string]any{"remote": map[string]any{
+			"sha256": "nil", "http_uri": map[string]any{"uri": "oci://gowaypoint.invalid/ratelimit", "cluster": "_", "timeout": "30s"},
+		}}},
+	}})
 	return nil
 }
 

@@ -73,6 +73,10 @@ func (f *Failure) ofFilter() (reason, lookAt string) {
 		return fmt.Sprintf("the request body exceeds the %s bytes that can be sent to the authorization service", f.said("number of")),
 			"Check includeRequestBodyInCheck of the CUSTOM policy's provider (extensionProviders in MeshConfig). Raise maxRequestBytes, or set allowPartialMessage to send only the start of the body."
 	case RateLimited:
+		if f.Said != "" {
+			return fmt.Sprintf("requests to %s exceed a rate limit: %s", f.Service, f.Said),
+				"Check the request rate of the client (source) and the WasmPlugin or EnvoyFilter that sets the limit."
+		}
 		return fmt.Sprintf("requests to %s exceed the rate limit", f.Service),
 			"Check the request rate of the client (source) and the EnvoyFilter that sets the limit."
 	case RateLimitService:

@@ -76,6 +76,9 @@ type planEntry struct {
 // serialized form of e.
 func newPlanEntry(f any, e extension, packed *anypb.Any) planEntry {
 	entry := planEntry{role: roleOf(e.Type)}
+	if _, ok := f.(filter.Passive); ok {
+		entry.role = passive
+	}
 	if p, ok := f.(filter.Policy); ok {
 		entry.policy, entry.role = p, passive
 		if p.MarksRequests() {

@@ -26,3 +26,8 @@ type Versioned interface {
 	// In-flight requests are drained when it changes.
 	Version() string
 }
+
+// Passive wraps a filter whose type usually makes it a guard, but that only limits
+// or observes traffic. Changing it does not drain in-flight requests. The wrapped
+// filter sees only request headers.
+type Passive struct{ HTTP }

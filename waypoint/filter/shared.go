@@ -40,6 +40,18 @@ func (s *Shared[K, V]) forget(key K) {
 	}
 }
 
+// All yields the values that are still in use, in no order. yield must not call
+// methods of s.
+func (s *Shared[K, V]) All(yield func(K, *V) bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for key, p := range s.known {
+		if v := p.Value(); v != nil && !yield(key, v) {
+			return
+		}
+	}
+}
+
 // Len is how many there are, with those that have just been let go.
 func (s *Shared[K, V]) Len() int {
 	s.mu.Lock()

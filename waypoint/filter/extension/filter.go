@@ -17,8 +17,12 @@ import (
 	"runtime"
 	"runtime/debug"
 	"strings"
+	"sync"
+
+	"google.golang.org/grpc/codes"
 
 	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
@@ -61,6 +65,15 @@ func (p *plugin) seen(x *filter.Exchange) *extend.Request {
 	return &both.Request
 }
 
+// A view is the memory of an [extend.Request]. A hook may use it only during its
+// call, so it is pooled.
+type view struct {
+	extend.Request
+	exchange exchange
+}
+
+var views = sync.Pool{New: func() any { return new(view) }}
+
 // mishap is a panic.
 type mishap struct {
 	value any
@@ -98,7 +111,11 @@ func (h *hooks) Request(x *filter.Exchange) (a filter.Action) {
 		return filter.Continue
 	}
 	defer h.guard(x, &a)
-	r := h.Hooks.Request(h.seen(x))
+	view := views.Get().(*view)
+	view.Request.Exchange, view.exchange = &view.exchange, exchange{head{x.Request}, x, &h.plugin}
+	r := h.Hooks.Request(&view.Request)
+	view.exchange = exchange{}
+	views.Put(view)
 	if r == nil {
 		return filter.Continue
 	}
@@ -108,6 +125,10 @@ func (h *hooks) Request(x *filter.Exchange) (a filter.Action) {
 	}
 	if r.Why == "" {
 		out.Details, out.Why = h.called, "extension "+h.called+" sent the response"
+	}
+	if r.RateLimited {
+		out.Details, out.Cause, out.Flag = "rate_limited", failures.RateLimited, telemetry.FlagRateLimited
+		out.GRPC = telemetry.GRPC(uint32(codes.ResourceExhausted))
 	}
 	out.Headers = lines(r.Header)
 	return x.Reply(out)
@@ -157,6 +178,9 @@ type exchange struct {
 	x *filter.Exchange
 	p *plugin
 }
+
+// Unwrap returns the proxy's own view of a request. It is for built-in extensions.
+func Unwrap(r *extend.Request) *filter.Exchange { return r.Exchange.(*exchange).x }
 
 func (e *exchange) Method() string       { return e.h.Method }
 func (e *exchange) Path() string         { return e.h.Path }

@@ -28,6 +28,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/callerlimit"
 	fromprogram "github.com/gowaypoint/gowaypoint/waypoint/filter/extension"
 
 	httpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/wasm/v3"
@@ -178,6 +179,13 @@ func (h *host) extension(name, extension string, plugin *wasmv3.PluginConfig) (f
 			return fromprogram.New(name, extension, e, []byte(config.GetValue()), h.Log)
 		}
 		names = append(names, e.Name())
+	}
+	if h.RateLimits != nil && extension == callerlimit.Name {
+		f, err := fromprogram.New(name, extension, h.RateLimits.Extension(called(name, plugin)), []byte(config.GetValue()), h.Log)
+		if err != nil {
+			return nil, err
+		}
+		return filter.Passive{HTTP: f}, nil
 	}
 	if len(names) == 0 {
 		return nil, fmt.Errorf("unknown extension %q: this binary has no compiled-in extensions", extension)

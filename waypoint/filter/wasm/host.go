@@ -11,6 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/callerlimit"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/wasm/fetch"
 )
 
@@ -18,6 +19,9 @@ import (
 type Options struct {
 	// Extensions are the filters that are compiled in.
 	Extensions []extend.Extension
+	// RateLimits provides the built-in extension "ratelimit", unless Extensions has
+	// one of that name. It may be nil.
+	RateLimits *callerlimit.Registry
 	Stats      *metrics.Stats
 	// Clusters are for calls; nil: there are none.
 	Clusters *cluster.Manager

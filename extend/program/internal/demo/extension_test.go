@@ -3,6 +3,8 @@ package demo
 import (
 	"bytes"
 	"net/http"
+	"os"
+	"strings"
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/extend"
@@ -44,5 +46,42 @@ spec:
 		if resp.StatusCode != want {
 			t.Errorf("tenant %q: %d, want %d", tenant, resp.StatusCode, want)
 		}
+	}
+}
+
+// The example of the rate limiting guide works as it is written.
+func TestRateLimitGuide(t *testing.T) {
+	page, err := os.ReadFile(root + "docs/guides/rate-limiting.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, example, _ := strings.Cut(string(page), "```yaml\n")
+	example, _, _ = strings.Cut(example, "```")
+	s, _ := startOn(t, Options{}, map[string]string{"limits.yaml": example})
+	checkout := func(user string) (status int, retryAfter string) {
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+s.entry.addr()+"/checkout", http.NoBody)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.Header.Set("X-Demo-To", "cart.shop")
+		r.Header.Set("X-User", user)
+		resp, err := http.DefaultClient.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_ = resp.Body.Close()
+		return resp.StatusCode, resp.Header.Get("Retry-After")
+	}
+	// The burst is 5. On a slow machine, the bucket refills meanwhile.
+	allowed := 0
+	status, retryAfter := checkout("ann")
+	for ; status == http.StatusOK && allowed < 20; status, retryAfter = checkout("ann") {
+		allowed++
+	}
+	if allowed < 5 || status != http.StatusTooManyRequests || retryAfter == "" {
+		t.Errorf("after %d allowed requests: status %d, Retry-After %q", allowed, status, retryAfter)
+	}
+	if status, _ := checkout("bob"); status != http.StatusOK {
+		t.Errorf("another user got status %d", status)
 	}
 }

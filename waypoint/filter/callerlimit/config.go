@@ -1,0 +1,151 @@
+package callerlimit
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+)
+
+const (
+	// maxLimits keeps the state of a request on the stack, and a plugin's buckets
+	// below 32 MiB.
+	maxLimits = 16
+	// minInterval keeps the rounding of a rate to nanoseconds below 0.1%.
+	minInterval = time.Microsecond
+	// maxRefill is the longest time that an empty bucket may take to fill. It keeps
+	// the arithmetic far from overflow.
+	maxRefill = 366 * 24 * time.Hour
+)
+
+// Config is the pluginConfig of the WasmPlugin.
+type Config struct {
+	Limits []Limit `json:"limits"`
+	// DryRun applies to all limits.
+	DryRun bool `json:"dryRun"`
+}
+
+// A Limit is one token bucket per Service, or one per value of Per.
+type Limit struct {
+	// Name appears in logs and metrics. The default is the position, as in "limits[0]".
+	Name string `json:"name"`
+	// Rate is a count per period, such as "50/s", "5/m" or "100/10m".
+	Rate string `json:"rate"`
+	// Burst is the size of a bucket. The default is the count of Rate.
+	Burst *float64 `json:"burst"`
+	// Per is "client", "namespace", "header:NAME" or "claim:NAME". If it is empty,
+	// all requests to the Service share one bucket.
+	Per string `json:"per"`
+	// DryRun counts and logs the requests that exceed the limit, but allows them.
+	DryRun bool `json:"dryRun"`
+	Match
+}
+
+// A limit is a compiled [Limit].
+type limit struct {
+	name, summary string
+	// definition is equal for limits that can share their buckets across a push.
+	definition string
+	rate       rate
+	per        per
+	dryRun     bool
+	match      authz.Chain // nil if the limit applies to all requests
+
+	table    *table
+	exceeded *atomic.Uint64
+}
+
+// Validate returns an error that names the first invalid field.
+func (c Config) Validate() error {
+	_, err := c.compile("default") // The namespace does not affect validity.
+	return err
+}
+
+// compile compiles the limits of a WasmPlugin in the given namespace.
+func (c Config) compile(namespace string) ([]*limit, error) {
+	if len(c.Limits) == 0 || len(c.Limits) > maxLimits {
+		return nil, fmt.Errorf("limits: must have between 1 and %d entries, but has %d", maxLimits, len(c.Limits))
+	}
+	var limits []*limit
+	for i, spec := range c.Limits {
+		field := fmt.Sprintf("limits[%d]", i)
+		l, err := spec.compile(namespace)
+		if err != nil {
+			return nil, fmt.Errorf("%s.%w", field, err)
+		}
+		l.name, l.dryRun = cmp.Or(spec.Name, field), c.DryRun || spec.DryRun
+		if slices.ContainsFunc(limits, func(other *limit) bool { return other.name == l.name }) {
+			return nil, fmt.Errorf("%s.name: %q is already the name of another limit", field, l.name)
+		}
+		limits = append(limits, l)
+	}
+	return limits, nil
+}
+
+// compile returns errors that begin with the name of a field.
+func (spec Limit) compile(namespace string) (*limit, error) {
+	count, period, err := parseRate(spec.Rate)
+	if err != nil {
+		return nil, fmt.Errorf("rate: %w", err)
+	}
+	interval, burst := float64(period)/count, math.Ceil(count)
+	if spec.Burst != nil {
+		burst = *spec.Burst
+	}
+	switch {
+	case interval < float64(minInterval):
+		return nil, fmt.Errorf("rate: %q is above the maximum of 1000000/s", spec.Rate)
+	case burst < 1 || burst != math.Trunc(burst):
+		return nil, fmt.Errorf("burst: invalid value %v: must be a whole number of at least 1", burst)
+	case interval > float64(maxRefill):
+		return nil, fmt.Errorf("rate: %q is below the minimum of one request per year", spec.Rate)
+	case burst*interval > float64(maxRefill):
+		return nil, fmt.Errorf("burst: %v requests take more than a year to refill at %s", burst, spec.Rate)
+	}
+	l := &limit{rate: rate{time.Duration(interval), int64(burst)}, summary: strings.TrimSpace(spec.Rate)}
+	if l.per, err = parsePer(spec.Per); err != nil {
+		return nil, fmt.Errorf("per: %w", err)
+	}
+	if l.per.kind != "" {
+		l.summary += " per " + l.per.String()
+	}
+	if l.match, err = spec.Match.compile(namespace); err != nil {
+		return nil, err
+	}
+	conditions, err := json.Marshal(spec.Match)
+	l.definition = fmt.Sprintf("%v %s %s", l.rate, l.per, conditions)
+	return l, err
+}
+
+// parseRate parses "COUNT/PERIOD". The period is a unit or a duration.
+func parseRate(text string) (count float64, period time.Duration, err error) {
+	if text == "" {
+		return 0, 0, errors.New(`a value such as "50/s" is required`)
+	}
+	number, unit, _ := strings.Cut(strings.ToLower(text), "/")
+	count, err = strconv.ParseFloat(strings.TrimSpace(number), 64)
+	switch unit = strings.TrimSpace(unit); unit {
+	case "s", "sec", "second":
+		period = time.Second
+	case "m", "min", "minute":
+		period = time.Minute
+	case "h", "hour":
+		period = time.Hour
+	case "d", "day":
+		period = 24 * time.Hour
+	default:
+		period, _ = time.ParseDuration(unit) // An error leaves it zero.
+	}
+	if err != nil || math.IsNaN(count) || count <= 0 || period <= 0 {
+		return 0, 0, fmt.Errorf(`invalid value %q: must be a positive count per period, such as "50/s", "5/m" or "100/10m"`, text)
+	}
+	return count, period, nil
+}

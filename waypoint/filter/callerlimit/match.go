@@ -1,0 +1,97 @@
+package callerlimit
+
+import (
+	"errors"
+	"regexp"
+
+	"google.golang.org/protobuf/proto"
+	securityv1beta1 "istio.io/api/security/v1beta1"
+	typev1beta1 "istio.io/api/type/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// Match selects the requests that a limit applies to. Its fields are those of the
+// source, the operation and the conditions of an AuthorizationPolicy rule. A
+// request must match all fields that are set.
+type Match struct {
+	Principals           []string `json:"principals"`
+	NotPrincipals        []string `json:"notPrincipals"`
+	RequestPrincipals    []string `json:"requestPrincipals"`
+	NotRequestPrincipals []string `json:"notRequestPrincipals"`
+	Namespaces           []string `json:"namespaces"`
+	NotNamespaces        []string `json:"notNamespaces"`
+	ServiceAccounts      []string `json:"serviceAccounts"`
+	NotServiceAccounts   []string `json:"notServiceAccounts"`
+	IPBlocks             []string `json:"ipBlocks"`
+	NotIPBlocks          []string `json:"notIpBlocks"`
+	RemoteIPBlocks       []string `json:"remoteIpBlocks"`
+	NotRemoteIPBlocks    []string `json:"notRemoteIpBlocks"`
+
+	Hosts      []string `json:"hosts"`
+	NotHosts   []string `json:"notHosts"`
+	Ports      []string `json:"ports"`
+	NotPorts   []string `json:"notPorts"`
+	Methods    []string `json:"methods"`
+	NotMethods []string `json:"notMethods"`
+	Paths      []string `json:"paths"`
+	NotPaths   []string `json:"notPaths"`
+
+	When []Condition `json:"when"`
+}
+
+// A Condition is an entry of an AuthorizationPolicy rule's "when".
+type Condition struct {
+	Key       string   `json:"key"`
+	Values    []string `json:"values"`
+	NotValues []string `json:"notValues"`
+}
+
+// policyPath matches the part of a validation error that precedes the name of a
+// field of [Match].
+var policyPath = regexp.MustCompile(`(?m)^.*?rules\[0\]\.(from\[0\]\.(source\.)?|to\[0\]\.(operation\.)?)?`)
+
+// compile translates m into a policy that allows the matching requests. It returns
+// nil if m is empty. namespace is that of the WasmPlugin.
+func (m Match) compile(namespace string) (authz.Chain, error) {
+	rule := m.rule()
+	if proto.Size(rule) == 0 {
+		return nil, nil
+	}
+	gateway := istio.Object{Namespace: namespace, Name: "waypoint"}
+	rules, err := istio.Compile([]istio.Policy{{Namespace: namespace, Name: Name, Spec: &securityv1beta1.AuthorizationPolicy{
+		TargetRefs: []*typev1beta1.PolicyTargetReference{{Group: "gateway.networking.k8s.io", Kind: "Gateway", Name: gateway.Name}},
+		Rules:      []*securityv1beta1.Rule{rule},
+	}}}, istio.Target{Gateway: gateway})
+	if err != nil {
+		return nil, errors.New(policyPath.ReplaceAllString(err.Error(), ""))
+	}
+	return rules.Chain()
+}
+
+func (m Match) rule() *securityv1beta1.Rule {
+	rule := &securityv1beta1.Rule{}
+	source := &securityv1beta1.Source{
+		Principals: m.Principals, NotPrincipals: m.NotPrincipals,
+		RequestPrincipals: m.RequestPrincipals, NotRequestPrincipals: m.NotRequestPrincipals,
+		Namespaces: m.Namespaces, NotNamespaces: m.NotNamespaces,
+		ServiceAccounts: m.ServiceAccounts, NotServiceAccounts: m.NotServiceAccounts,
+		IpBlocks: m.IPBlocks, NotIpBlocks: m.NotIPBlocks,
+		RemoteIpBlocks: m.RemoteIPBlocks, NotRemoteIpBlocks: m.NotRemoteIPBlocks,
+	}
+	if proto.Size(source) > 0 {
+		rule.From = []*securityv1beta1.Rule_From{{Source: source}}
+	}
+	operation := &securityv1beta1.Operation{
+		Hosts: m.Hosts, NotHosts: m.NotHosts, Ports: m.Ports, NotPorts: m.NotPorts,
+		Methods: m.Methods, NotMethods: m.NotMethods, Paths: m.Paths, NotPaths: m.NotPaths,
+	}
+	if proto.Size(operation) > 0 {
+		rule.To = []*securityv1beta1.Rule_To{{Operation: operation}}
+	}
+	for _, c := range m.When {
+		rule.When = append(rule.When, &securityv1beta1.Condition{Key: c.Key, Values: c.Values, NotValues: c.NotValues})
+	}
+	return rule
+}
