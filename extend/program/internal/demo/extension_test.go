@@ -57,7 +57,7 @@ func TestRateLimitGuide(t *testing.T) {
 	}
 	_, example, _ := strings.Cut(string(page), "```yaml\n")
 	example, _, _ = strings.Cut(example, "```")
-	s, _ := startOn(t, Options{}, map[string]string{"limits.yaml": example})
+	s, _ := startOn(t, options(&bytes.Buffer{}), map[string]string{"limits.yaml": example})
 	checkout := func(user string) (status int, retryAfter string) {
 		r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+s.entry.addr()+"/checkout", http.NoBody)
 		if err != nil {
@@ -83,5 +83,22 @@ func TestRateLimitGuide(t *testing.T) {
 	}
 	if status, _ := checkout("bob"); status != http.StatusOK {
 		t.Errorf("another user got status %d", status)
+	}
+}
+
+func TestInvalidPluginConfigIsReported(t *testing.T) {
+	var out bytes.Buffer
+	startOn(t, options(&out), map[string]string{"limits.yaml": `
+apiVersion: extensions.istio.io/v1alpha1
+kind: WasmPlugin
+metadata: {name: limits, namespace: shop}
+spec:
+  targetRefs: [{kind: Service, group: "", name: cart}]
+  url: oci://gowaypoint.invalid/ratelimit
+  failStrategy: FAIL_OPEN
+  pluginConfig: {limits: [{rate: fast}]}
+`})
+	if want := `warning: WasmPlugin "shop.limits": pluginConfig: limits[0].rate: invalid value "fast"`; !strings.Contains(out.String(), want) {
+		t.Errorf("the demo printed %q, want %q", out.String(), want)
 	}
 }

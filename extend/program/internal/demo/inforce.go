@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -61,7 +62,29 @@ func (s *stack) awaitInForce(ctx context.Context) error {
 	for end := time.Now().Add(settle); time.Now().Before(end) && s.server.Program().Version == version; {
 		time.Sleep(2 * time.Millisecond)
 	}
+	s.warnAboutPlugins()
 	return nil
+}
+
+// warnAboutPlugins prints each invalid pluginConfig. Only the proxy can validate
+// it, and with FAIL_OPEN the demo would otherwise run silently without the filter.
+func (s *stack) warnAboutPlugins() {
+	report := s.server.Report()
+	var texts []string
+	for _, note := range report.Notes {
+		texts = append(texts, note.Text)
+	}
+	for _, refusal := range report.Refusals {
+		texts = append(texts, refusal.Reason)
+	}
+	warned := map[string]bool{}
+	for _, text := range texts {
+		_, problem, ok := strings.Cut(text, `: plugin "`)
+		if ok && strings.Contains(problem, "pluginConfig") && !warned[problem] {
+			warned[problem] = true
+			fmt.Fprintf(s.o.Out, "warning: WasmPlugin \"%s\n", problem)
+		}
+	}
 }
 
 // missing names a resource that the waypoint does not have as the control plane holds it; "" when there is none. The error says
