@@ -87,7 +87,7 @@ func TestMistakesAreTold(t *testing.T) {
 			PathSpecifier: &routev3.RouteMatch_SafeRegex{SafeRegex: &matcherv3.RegexMatcher{Regex: "(["}}}
 	}))
 	m.nextProgram(t, before)
-	m.nacked(t, httpChain, "regex", "last good")
+	m.nacked(t, httpChain, "regex", "last valid")
 	get("/hello", 200)
 	get("/hello/secret", 403)
 	series := `waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` + httpChain + `",serves="last_good"}`

@@ -50,7 +50,7 @@ func TestEmptyConfigurationIsHeldBack(t *testing.T) {
 			})
 			must(t, serves())
 			m.server.Problems().Tell()
-			if !strings.Contains(log.String(), "istiod has taken "+what+" away") {
+			if !strings.Contains(log.String(), "istiod removed "+what) {
 				t.Errorf("the log does not tell:\n%s", log)
 			}
 
