@@ -43,6 +43,7 @@ waypoint, ztunnel, sidecar or gateway.`,
 		{"Evaluate a request", []*cobra.Command{checkCommand(), explainCommand()}},
 		{"Review policies", []*cobra.Command{testCommand(), lintCommand(), diffCommand()}},
 		{"Work with access logs", []*cobra.Command{replayCommand(), suggestCommand()}},
+		{"Migrate", []*cobra.Command{migrateCommand()}},
 		{"Work with Envoy configuration", []*cobra.Command{convertCommand()}},
 	} {
 		c.AddGroup(&cobra.Group{ID: group.title, Title: group.title + ":"})

@@ -1,0 +1,25 @@
+package manifest
+
+import (
+	"maps"
+	"slices"
+)
+
+// Clone returns a copy of s for modeling a change of the mesh. The caller may
+// replace elements of the copy's Policies, Authentications and Mesh lists, but only
+// before it calls any other method of the copy.
+//
+// In the copy, the given namespace has the given labels. They affect only what the
+// input leaves open, because Mesh is not computed again.
+func (s *Set) Clone(namespace string, namespaceLabels map[string]string) *Set {
+	c := &Set{
+		Policies: slices.Clone(s.Policies), Authentications: slices.Clone(s.Authentications),
+		Mesh: s.Mesh, MeshConfig: s.MeshConfig, unnamed: s.unnamed, mesh: s.mesh,
+	}
+	c.Mesh.Gateways, c.Mesh.Services = slices.Clone(s.Mesh.Gateways), slices.Clone(s.Mesh.Services)
+	c.Mesh.Workloads = slices.Clone(s.Mesh.Workloads)
+	c.mesh.namespaces = map[string]labels{}
+	maps.Copy(c.mesh.namespaces, s.mesh.namespaces)
+	c.mesh.namespaces[namespace] = namespaceLabels
+	return c
+}

@@ -1,0 +1,282 @@
+// Package migrate converts the policies of a namespace from sidecars to a waypoint.
+//
+// A sidecar enforces all policies that select its pod. In ambient mode the work is
+// split, so each such policy becomes up to two:
+//
+//   - A waypoint policy targets the Services of the selected pods. It has the same
+//     rules, with pod ports translated to Service ports.
+//   - A ztunnel policy keeps the selector and protects the pods from clients that
+//     bypass the waypoint. ztunnel cannot see HTTP, so the policy is made stricter
+//     where it has to be. It always admits the waypoint.
+//
+// It is part of the command line's inside, which may change with any release: see docs/reference/compatibility.md.
+package migrate
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	securityv1beta1 "istio.io/api/security/v1beta1"
+	typev1beta1 "istio.io/api/type/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// A Plan is the migration of one namespace.
+type Plan struct {
+	Namespace string
+	// Waypoint is the name of the Gateway. The plan creates it unless the input has
+	// it.
+	Waypoint string
+	// Services are the names of the Services that will use the waypoint.
+	Services []string
+	// Files are the manifests to apply, in order. Empty files are omitted.
+	Files []File
+	// Replaced lists the resources that are deleted at the end.
+	Replaced []istio.Object
+	// Limitations describes what could not be converted exactly.
+	Limitations []string
+
+	before *manifest.Set
+}
+
+// A File is one step's manifests.
+type File struct {
+	Name string
+	Kind FileKind
+	YAML []byte
+}
+
+// A FileKind says what a [File] contains.
+type FileKind int
+
+const (
+	// WaypointFile has the Gateway and its policies. It has no effect until a
+	// Service uses the waypoint.
+	WaypointFile FileKind = iota
+	// ZtunnelFile has the L4 policies that sidecars can enforce without changing a
+	// decision, other than admitting the waypoint.
+	ZtunnelFile
+	// StrictFile has the L4 policies that deny direct connections because ztunnel
+	// cannot evaluate the HTTP conditions of a DENY or CUSTOM policy.
+	StrictFile
+)
+
+// A service is a Service of the namespace with the workloads behind it.
+type service struct {
+	*istio.Service
+	workloads []*istio.Workload
+	// assumed is true if the input has no workload, so that only the labels of the
+	// Service's selector are known.
+	assumed bool
+	// bound is true if the Service will use the waypoint.
+	bound bool
+}
+
+// A source is a policy or RequestAuthentication that sidecars of the namespace
+// enforce.
+type source struct {
+	istio.Object
+	selector       *typev1beta1.WorkloadSelector
+	policy         *istio.Policy                          // nil for a RequestAuthentication
+	authentication *securityv1beta1.RequestAuthentication // nil for a policy
+}
+
+func (s source) String() string { return s.Kind + " " + s.Namespace + "/" + s.Name }
+
+// needsHTTP reports whether ztunnel cannot enforce s.
+func (s source) needsHTTP() bool {
+	return s.policy == nil || s.policy.Spec.GetAction() == securityv1beta1.AuthorizationPolicy_CUSTOM ||
+		slices.ContainsFunc(s.policy.Spec.GetRules(), ruleNeedsHTTP)
+}
+
+// planner holds the state of [New].
+type planner struct {
+	*Plan
+	services []*service
+	identity string          // of the waypoint
+	names    map[string]bool // of the resources in the namespace, old and new
+	files    [3]document
+}
+
+// New plans the migration of a namespace to the waypoint with the given name.
+func New(set *manifest.Set, namespace, waypoint string) (*Plan, error) {
+	p := &planner{Plan: &Plan{Namespace: namespace, Waypoint: waypoint}, names: map[string]bool{}}
+	var err error
+	if p.before, err = withSidecars(set, namespace); err != nil {
+		return nil, err
+	}
+	if err := p.addGateway(); err != nil {
+		return nil, err
+	}
+	sources := p.sources()
+	if len(sources) == 0 {
+		return nil, fmt.Errorf("the input has no AuthorizationPolicy or RequestAuthentication for the pods of namespace %s", namespace)
+	}
+	p.bindServices(sources)
+	for _, s := range sources {
+		p.convert(s)
+	}
+	for kind, name := range [...]string{"1-waypoint.yaml", "2-ztunnel.yaml", "3-deny-direct-access.yaml"} {
+		if p.files[kind].err != nil {
+			return nil, p.files[kind].err
+		}
+		if text := p.files[kind].text; len(text) > 0 {
+			p.Files = append(p.Files, File{Name: name, Kind: FileKind(kind), YAML: text})
+		}
+	}
+	return p.Plan, nil
+}
+
+// withSidecars returns set, assuming sidecars wherever it does not say how the
+// namespace is enrolled.
+func withSidecars(set *manifest.Set, namespace string) (*manifest.Set, error) {
+	mode := set.ModeIn(namespace)
+	hasSidecar := func(w *istio.Workload) bool { return w.Mode == istio.HasSidecar && !w.Gateway }
+	if mode != istio.ModeUnknown {
+		if mode != istio.HasSidecar && !slices.ContainsFunc(set.Workloads(namespace), hasSidecar) {
+			return nil, fmt.Errorf("namespace %s has no sidecars according to its labels, so there is nothing to migrate", namespace)
+		}
+		return set, nil
+	}
+	c := set.Clone(namespace, map[string]string{"istio-injection": "enabled"})
+	for i := range c.Mesh.Workloads {
+		if w := &c.Mesh.Workloads[i]; w.Namespace == namespace && w.Mode == istio.ModeUnknown {
+			w.Mode = istio.HasSidecar
+		}
+	}
+	for i := range c.Mesh.Services {
+		if s := &c.Mesh.Services[i]; s.Namespace == namespace {
+			s.WaypointUnknown = false
+		}
+	}
+	return c, nil
+}
+
+func (p *planner) limitation(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(p.Limitations, text) {
+		p.Limitations = append(p.Limitations, text)
+	}
+}
+
+func (p *planner) addGateway() error {
+	account := p.Waypoint
+	switch g := p.before.Gateway(p.Namespace, p.Waypoint); {
+	case g == nil:
+		p.files[WaypointFile].addGateway(p.Namespace, p.Waypoint)
+	case !g.IsWaypoint() || !g.Takes("service"):
+		return fmt.Errorf("the Gateway %s/%s is not a waypoint for Services; choose another name with --waypoint", p.Namespace, p.Waypoint)
+	default:
+		account = cmp.Or(g.ServiceAccount, account)
+	}
+	p.identity = fmt.Sprintf("%s/ns/%s/sa/%s", p.before.TrustDomains()[0], p.Namespace, account)
+	return nil
+}
+
+// sources returns the resources to convert: those without targetRefs in the
+// namespace and in the root namespace, except those that select only gateways.
+func (p *planner) sources() (sources []source) {
+	add := func(s source, spec manifest.Attached) {
+		if s.Namespace == p.Namespace {
+			p.names[s.Name] = true
+		} else if s.Namespace != p.before.RootNamespace() {
+			return
+		}
+		if len(manifest.RefsIn(s.Namespace, spec)) > 0 {
+			return
+		}
+		s.selector = spec.GetSelector()
+		labels := s.selector.GetMatchLabels()
+		if len(labels) > 0 && (p.before.IsGateway(s.Namespace, labels) || p.before.SelectsGateway(s.Namespace, labels)) {
+			return
+		}
+		sources = append(sources, s)
+	}
+	for i := range p.before.Policies {
+		policy := &p.before.Policies[i].Policy
+		add(source{Object: istio.Object{Kind: "AuthorizationPolicy", Namespace: policy.Namespace, Name: policy.Name}, policy: policy}, policy.Spec)
+	}
+	for _, a := range p.before.Authentications {
+		add(source{Object: istio.Object{Kind: "RequestAuthentication", Namespace: a.Namespace, Name: a.Name}, authentication: a.Spec}, a.Spec)
+	}
+	return sources
+}
+
+// coverage says how many of a Service's pods a selector selects.
+type coverage int
+
+const (
+	noPods coverage = iota
+	somePods
+	allPods
+)
+
+func (s *service) coverage(selector *typev1beta1.WorkloadSelector) coverage {
+	selected := 0
+	for _, w := range s.workloads {
+		if w.IsSelectedBy(selector) {
+			selected++
+		}
+	}
+	switch {
+	case selected == len(s.workloads):
+		return allPods
+	case selected > 0:
+		return somePods
+	case !s.assumed:
+		return noPods
+	}
+	for key, value := range selector.GetMatchLabels() {
+		if own, ok := s.Selector[key]; ok && own != value {
+			return noPods
+		}
+	}
+	return somePods // The pods may have further labels.
+}
+
+// bindServices decides which Services will use the waypoint. A waypoint policy
+// applies to a whole Service. A Service whose pods have different policies
+// therefore stays without one, because merging them could allow more than before.
+func (p *planner) bindServices(sources []source) {
+	for i := range p.before.Mesh.Services {
+		s := &service{Service: &p.before.Mesh.Services[i]}
+		if s.Namespace != p.Namespace || len(s.Selector) == 0 || p.before.IsGateway(s.Namespace, s.Selector) {
+			continue
+		}
+		if s.workloads = p.before.Selected(s.Namespace, s.Selector); len(s.workloads) == 0 {
+			s.workloads, s.assumed = []*istio.Workload{{Namespace: s.Namespace, Labels: maps.Clone(s.Selector)}}, true
+			p.limitation("the input has no workload for %s %s/%s, so direct requests to its pods were not compared", s.Kind, s.Namespace, s.Name)
+		}
+		reason := p.whyUnbound(s, sources)
+		if s.bound = reason == ""; s.bound {
+			p.Services = append(p.Services, s.Name)
+		} else if slices.ContainsFunc(sources, func(x source) bool { return x.needsHTTP() && s.coverage(x.selector) != noPods }) {
+			p.limitation("%s %s/%s will not use the waypoint, so its HTTP rules are not enforced as written: %s", s.Kind, s.Namespace, s.Name, reason)
+		}
+		p.services = append(p.services, s)
+	}
+}
+
+// whyUnbound returns why s cannot use the waypoint, or "" if it can.
+func (p *planner) whyUnbound(s *service, sources []source) string {
+	switch {
+	case s.Kind != "Service":
+		return "only Kubernetes Services are converted"
+	case s.Headless:
+		return "it is headless, so clients connect to its pods directly"
+	}
+	for _, x := range sources {
+		switch covered := s.coverage(x.selector); {
+		case covered == somePods && s.assumed:
+			return fmt.Sprintf("the input does not show whether %s selects its pods; add the workload's manifest", x)
+		case covered == somePods:
+			return fmt.Sprintf("%s selects only some of its pods; give those pods a separate Service", x)
+		case covered == allPods && x.policy != nil && usesPorts(x.policy.Spec) && p.portsOf(s) == nil:
+			return fmt.Sprintf("%s matches ports, but the Service's target ports are unknown or differ between its pods", x)
+		}
+	}
+	return ""
+}
