@@ -19,6 +19,9 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
+	"unicode"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
@@ -66,7 +69,22 @@ func (f Finding) String() string {
 	if f.Field != "" {
 		at += " " + f.Field
 	}
-	return fmt.Sprintf("%s: %s: %s [%s]\n    %s\n    %s", f.Place, f.Severity, at, f.Rule, f.Text, f.Remedy())
+	return fmt.Sprintf("%s: %s: %s [%s]\n    %s\n    %s",
+		OneLine(f.Place.String()), f.Severity, OneLine(at), f.Rule, OneLine(f.Text), OneLine(f.Remedy()))
+}
+
+// OneLine escapes line breaks and other control characters, so that text from
+// the input cannot start a line of its own in a terminal or CI log.
+func OneLine(text string) string {
+	var b strings.Builder
+	for _, c := range text {
+		if unicode.IsPrint(c) {
+			b.WriteRune(c)
+		} else {
+			b.WriteString(strings.Trim(strconv.QuoteRune(c), "'"))
+		}
+	}
+	return b.String()
 }
 
 // Options of Check.
@@ -96,8 +114,31 @@ func Check(set *manifest.Set, o Options) []Finding {
 	l.invalid()
 	l.fixes()
 	l.locate()
+	l.skipped()
 	Sort(l.findings)
 	return l.findings
+}
+
+// SkippedRule is the rule of findings about input that was not checked.
+const SkippedRule = "input-skipped"
+
+// skipped reports the input that could not be read. It is an error if the input
+// is known to contain policies, and a note otherwise.
+func (l *linter) skipped() {
+	if _, on := l.severity[SkippedRule]; !on {
+		return
+	}
+	for i := range l.set.Skipped {
+		k := &l.set.Skipped[i]
+		f := Finding{
+			Rule: SkippedRule, Severity: Info, Object: "File " + k.File, Place: k.Place(), Text: "the file " + k.Reason,
+			Hint: "use --exclude to skip the file deliberately",
+		}
+		if k.Content == manifest.ContentPolicy {
+			f.Severity = Error
+		}
+		l.findings = append(l.findings, f)
+	}
 }
 
 // Sort puts findings in the order of their places.

@@ -38,6 +38,7 @@ func isMeshConfigMap(name string) bool { return name == "istio" || strings.HasPr
 
 // configMap reads MeshConfig out of istiod's ConfigMap: istio, or istio-<revision>.
 func (r *reader) configMap(o *object) {
+	r.recordVariables(o.node.get("data"))
 	mesh := o.node.get("data").get("mesh")
 	if !isMeshConfigMap(o.Metadata.Name) || mesh == nil || mesh.kind != isText {
 		r.ignore(o.at, o.String(), "does not contain a MeshConfig")
@@ -66,6 +67,11 @@ func (r *reader) configMap(o *object) {
 // operator reads MeshConfig out of what installs Istio: an IstioOperator, the Istio of the Sail operator, or a release of its Helm chart by Flux or Argo CD.
 // The other fields do not matter here.
 func (r *reader) operator(o *object) {
+	r.skipEmbedded(o)
+	if !installsIstiod(chartOf(o.Spec)) && !strings.Contains(o.Metadata.Name, "istiod") {
+		r.ignore(o.at, o.String(), "does not install istiod")
+		return
+	}
 	for _, path := range []string{"meshConfig", "values.meshConfig", "source.helm.valuesObject.meshConfig"} {
 		mesh := o.Spec
 		for step := range strings.SplitSeq(path, ".") {

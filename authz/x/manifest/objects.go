@@ -72,6 +72,7 @@ func (r *reader) origin(o *object) origin { return origin{o.at, r.text, r.again,
 
 // object reads an object. Kind and version stand in for what an item of a typed list leaves out.
 func (r *reader) object(at Place, n *node, kind, version string) {
+	n = relocated(n, r.appliedTo)
 	o := &object{problems: problems{root: n, structs: r.structs}, at: at, node: n}
 	o.Kind, o.APIVersion = kind, version
 	if !isPolicy(kind) {
@@ -115,8 +116,7 @@ func (r *reader) object(at Place, n *node, kind, version string) {
 		o.unfilled("metadata.namespace", n.get("metadata").get("namespace"))
 		o.unfilled("spec", o.Spec)
 		if r.inRepository() && len(o.list) > before {
-			r.leaveOut(at, o.String(), o.list[before].Problem)
-			r.set.Templates = append(r.set.Templates, at.File)
+			r.skipPolicy(o, o.list[before].Problem)
 			delete(r.seen, o.String())
 			return
 		}
@@ -165,6 +165,9 @@ func (n *node) filled() bool {
 func isPolicy(kind string) bool {
 	return kind == "AuthorizationPolicy" || kind == "RequestAuthentication"
 }
+
+// isSecurity reports whether a kind belongs to security.istio.io.
+func isSecurity(kind string) bool { return isPolicy(kind) || kind == "PeerAuthentication" }
 
 func (o *object) name(n *node) string {
 	o.Metadata.Name, o.Metadata.Namespace = n.get("metadata").str("name"), n.get("metadata").str("namespace")

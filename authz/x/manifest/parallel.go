@@ -99,9 +99,7 @@ func parse(s Source) parsed {
 // source takes a file that has been parsed.
 func (r *reader) source(s Source, p parsed) {
 	if r.inRepository() && bytes.Contains(p.text, []byte("#@")) && ytt.Match(p.text) {
-		if r.leaveOut(Place{File: s.Name}, "file", "is a ytt template; pass the output of ytt instead"); concernsPolicy.Match(p.text) {
-			r.set.Templates = append(r.set.Templates, s.Name)
-		}
+		r.skipFile(s.Name, p.text, "is a ytt template; pass the output of ytt instead")
 		return
 	}
 	if len(p.errors) > 0 {

@@ -17,6 +17,7 @@ type spared struct {
 	istio.Object
 	waypoint bool
 	errors   Errors
+	text     []byte
 }
 
 // inRepository tells whether the file was found in a folder of which parts may be left out: see [Options.Repository].
@@ -34,7 +35,7 @@ func (r *reader) spare(from int, n *node) {
 	}
 	r.errors = r.errors[:from]
 	o := istio.Object{Group: r.kinds[kind].group, Kind: kind, Namespace: r.namespaceOf(n), Name: n.get("metadata").str("name")}
-	r.spared = append(r.spared, spared{o, n.get("spec").str("gatewayClassName") == istio.WaypointClass, wrong})
+	r.spared = append(r.spared, spared{o, n.get("spec").str("gatewayClassName") == istio.WaypointClass, wrong, n.json()})
 }
 
 // mayDecide knows a policy, also with a mistake in its kind, and what has a MeshConfig that some cluster takes.
@@ -71,6 +72,12 @@ func (r *reader) settleSpared() {
 		if h, read := r.kinds[s.Kind]; read && s.Kind != "ConfigMap" && (h.group == "" || h.group == "apps" || s.Kind == "Gateway" || s.Kind == "ServiceEntry") {
 			r.set.Mistaken = append(r.set.Mistaken, first)
 			r.set.mesh.mistaken[s.Object] = first
+			k := Skip{File: first.File, Line: first.Line, Reason: "has an invalid " + first.Object + ": " +
+				strings.TrimPrefix(first.Field+": ", ": ") + first.Problem}
+			if concernsTopology.Match(s.text) {
+				k.Content = ContentTopology
+			}
+			r.skip(k, s.text)
 		}
 	}
 }

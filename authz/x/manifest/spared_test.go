@@ -22,7 +22,7 @@ func TestOnlyARepositoryIsReadInPart(t *testing.T) {
 		if _, err := Load([]string{dir}, Options{}); err == nil || !strings.Contains(err.Error(), "b.yaml") {
 			t.Errorf("%s: %v", name, err)
 		}
-		if set, err := Load([]string{dir}, Options{Repository: true}); err != nil || len(set.Templates)+len(set.Mistaken) != 1 {
+		if set, err := Load([]string{dir}, Options{Repository: true}); err != nil || len(set.Skipped) != 1 {
 			t.Errorf("%s, in a repository: %v", name, err)
 		}
 	}

@@ -46,6 +46,19 @@ func LoadVersions(paths []string, o Options, folder string) ([]Version, error) {
 			}
 		}
 	}
+	// The patches of a built overlay, and of its bases and components, are
+	// covered by its variant.
+	covered := map[string]bool{}
+	for _, v := range all {
+		if v.Built {
+			maps.Copy(covered, written(v.Folder).seen)
+		}
+	}
+	for _, v := range all {
+		v.Skipped = slices.DeleteFunc(v.Skipped, func(k Skip) bool {
+			return k.overlay != "" && covered[filepath.Clean(k.overlay)]
+		})
+	}
 	return all, nil
 }
 

@@ -14,6 +14,8 @@ import (
 
 // Result is what came out of a run.
 type Result struct {
+	// Unread is the skipped input that the outcomes depend on. The caller sets it.
+	Unread   []manifest.Skip
 	Outcomes []Outcome
 	Coverage Coverage
 }

@@ -100,6 +100,10 @@ func (f *finder) misspelt(o istio.Object) error {
 	}
 	near := manifest.Nearest(o.Name, same)
 	if len(names) == 0 || near == "" && f.set.HasNamespace(o.Namespace) && !f.set.HasKind(o.Kind, o.Namespace) {
+		if o.Kind == "Gateway" && !f.usesWaypoint(o) {
+			return fmt.Errorf("%s is not in the input, and no policy targets it; add its manifest to the input",
+				manifest.ObjectName(o))
+		}
 		return nil
 	}
 	if near != "" {
@@ -108,6 +112,16 @@ func (f *finder) misspelt(o istio.Object) error {
 		near = manifest.Closest(manifest.ObjectName(o), names)
 	}
 	return fmt.Errorf("%s is not in the input, and no policy targets it; did you mean %s?", manifest.ObjectName(o), near)
+}
+
+// usesWaypoint reports whether a label in the input selects the Gateway as a
+// waypoint.
+func (f *finder) usesWaypoint(gateway istio.Object) bool {
+	inherited, _ := f.set.WaypointIn(gateway.Namespace)
+	return inherited != nil && *inherited == gateway ||
+		slices.ContainsFunc(f.set.Mesh.Services, func(s istio.Service) bool {
+			return s.Waypoint != nil && *s.Waypoint == gateway
+		})
 }
 
 // selectedTarget is what policies without targetRefs are for, with what is enforced there.

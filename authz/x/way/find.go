@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
@@ -98,6 +99,17 @@ func (f *finder) gateway() {
 	p := Proxy{Enforcer: istio.ByWaypoint, At: o, Port: f.plan.Port, Target: f.atGateway(o, false)}
 	if g := f.set.Gateway(o.Namespace, o.Name); g != nil && !g.IsWaypoint() {
 		p.Enforcer, p.Target = istio.ByGateway, f.atGateway(o, true)
+	} else if g == nil && o.Name != elsewhere && !strings.Contains(o.Name, "waypoint") && !f.usesWaypoint(o) {
+		// Policies without targetRefs apply to an ingress gateway but not to a
+		// waypoint, so the missing class matters if there are any.
+		ingress := Proxy{Enforcer: istio.ByGateway, At: o, Port: f.plan.Port, Target: f.atGateway(o, true)}
+		if slices.ContainsFunc(f.set.PoliciesFor(&ingress.Target.Target), func(p istio.Policy) bool {
+			return len(manifest.Refs(&p)) == 0 && ingress.Target.Names(p.Namespace, p.Spec)
+		}) {
+			f.add(Way{When: "the Gateway is a waypoint", Proxies: []Proxy{p}})
+			f.add(Way{When: "the Gateway is an ingress or egress gateway", Proxies: []Proxy{ingress}})
+			return
+		}
 	}
 	f.add(Way{Proxies: []Proxy{p}})
 }

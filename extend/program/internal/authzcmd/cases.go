@@ -1,6 +1,7 @@
 package authzcmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -9,8 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/policytest"
+	"github.com/gowaypoint/gowaypoint/authz/x/way"
 )
 
 // casesRun is one run of waypoint authz test.
@@ -106,6 +109,9 @@ func (r *casesRun) run(cmd *cobra.Command, files []string) error {
 	if err != nil {
 		return err
 	}
+	skipped := skippedFor(r.set, r.targets(cases)...)
+	skipped.write(cmd.OutOrStdout(), "")
+	result.Unread = skipped.decisive()
 	if err := result.WriteText(cmd.OutOrStdout(), func(policy int, field string) string { return r.set.Policies[policy].At(field).String() }); err != nil {
 		return err
 	}
@@ -115,6 +121,8 @@ func (r *casesRun) run(cmd *cobra.Command, files []string) error {
 		}
 	}
 	switch covered := result.Coverage.Percent(); {
+	case skipped.affectsResult():
+		return exit(exitError)
 	case covered < r.minCoverage:
 		fmt.Fprintf(cmd.ErrOrStderr(), "coverage of %.0f%% is below --min-coverage %g\n", covered, r.minCoverage)
 		return exit(exitDenied)
@@ -122,6 +130,25 @@ func (r *casesRun) run(cmd *cobra.Command, files []string) error {
 		return exit(exitDenied)
 	}
 	return nil
+}
+
+// targets returns the targets of the cases, or nil if one of them is unknown.
+func (r *casesRun) targets(cases []policytest.Case) []istio.Object {
+	var targets []istio.Object
+	seen := map[string]bool{}
+	for i := range cases {
+		choice := r.Choice
+		if choice.For = cmp.Or(cases[i].For, r.For); seen[choice.For] {
+			continue
+		}
+		seen[choice.For] = true
+		plan, err := way.Find(r.set, way.Options{Choice: choice})
+		if err != nil {
+			return nil
+		}
+		targets = append(targets, plan.Object)
+	}
+	return targets
 }
 
 // readCases reads all tables, and tells all that is wrong with them at once.

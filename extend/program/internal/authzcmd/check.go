@@ -136,6 +136,7 @@ func (r *result) finish(cmd *cobra.Command, output string, text func(io.Writer, 
 		}
 	} else {
 		text(cmd.OutOrStdout(), r)
+		r.SkippedInput.write(cmd.OutOrStdout(), "")
 		for _, w := range r.Warnings {
 			fmt.Fprintln(cmd.ErrOrStderr(), "warning:", w)
 		}

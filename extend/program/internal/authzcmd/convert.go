@@ -89,6 +89,10 @@ func (v *converter) run(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+	skipped := skippedFor(set, targetsOf(v.For, v.namespace)...)
+	for i := range out {
+		out[i].SkippedInput = skipped
+	}
 	text, err := indent(out)
 	if err == nil && v.output == "yaml" {
 		text, err = yaml.JSONToYAML(text)
@@ -96,8 +100,10 @@ func (v *converter) run(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	_, err = cmd.OutOrStdout().Write(text)
-	return err
+	if _, err = cmd.OutOrStdout().Write(text); err != nil {
+		return err
+	}
+	return skipped.err()
 }
 
 // converted is the filters for one target. It can be read again as input.
@@ -109,6 +115,8 @@ type converted struct {
 	// Skipped are the policies, or parts of them, that do not apply.
 	Skipped []string `json:"skipped,omitempty"`
 	Notes   []string `json:"notes,omitempty"`
+	// SkippedInput is the relevant input that could not be converted.
+	SkippedInput skippedInput `json:"skippedInput,omitempty"`
 }
 
 // forward converts for every Envoy on the way to each target: its waypoint, and the sidecars and gateways that enforce what selects pods.

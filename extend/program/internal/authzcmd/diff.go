@@ -2,6 +2,7 @@ package authzcmd
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
@@ -42,6 +43,8 @@ type diffRun struct {
 	changed map[string]bool
 	// unclear are the targets of which it is not known who decides for them.
 	unclear []string
+	// skipped is the skipped input that changed or that changes interact with.
+	skipped skippedInput
 	// clients may go other ways than those that policies name.
 	clients []string
 }
@@ -61,7 +64,7 @@ a command that reproduces it. Newly allowed requests are listed first.
 This is a search, not a proof, so it can miss changes.
 
 Exit codes: 0 if no change is found, 1 if a change is found, 2 if the input is
-invalid.`,
+invalid or a change could not be compared.`,
 		Example: `  waypoint authz diff policies.old/ policies/
   git show main:policies.yaml | waypoint authz diff - policies.yaml --for Service/shop/cart`,
 		Args: func(_ *cobra.Command, args []string) error {
@@ -111,7 +114,7 @@ func (r *diffRun) run(cmd *cobra.Command, args []string) error {
 		return err
 	}
 	r.cache = manifest.NewCache() // the two inputs are mostly the same
-	r.overlays = true
+	r.overlays, r.quiet = true, true
 	var sides [2][]manifest.Version
 	for i, arg := range args {
 		r.names[i], r.files = arg, []string{arg}
@@ -142,7 +145,7 @@ func (r *diffRun) counterparts(cmd *cobra.Command, sides *[2][]manifest.Version)
 			if _, err := os.Stat(other); err != nil || slices.ContainsFunc(sides[1-i], func(o manifest.Version) bool { return o.Folder == other }) {
 				continue
 			}
-			one := input{files: []string{other}, namespace: r.namespace, cache: r.cache}
+			one := input{files: []string{other}, namespace: r.namespace, cache: r.cache, quiet: true}
 			set, err := one.load(cmd)
 			if err != nil {
 				return err
@@ -216,7 +219,7 @@ func (r *diffRun) each(cmd *cobra.Command, pairs []versionPair) error {
 		}
 		one.folders = append(one.folders, cmp.Or(pair.folder, "the base files"))
 	}
-	if some := slices.DeleteFunc(slices.Clone(all), func(o *compared) bool { return o.code != exitDenied }); len(some) > 0 {
+	if some := slices.DeleteFunc(slices.Clone(all), func(o *compared) bool { return o.code == exitOK }); len(some) > 0 {
 		all = some
 	}
 	if len(all) > 1 && r.output == "json" {
@@ -229,8 +232,12 @@ func (r *diffRun) each(cmd *cobra.Command, pairs []versionPair) error {
 		}
 		fmt.Fprint(cmd.OutOrStdout(), one.text)
 	}
-	if len(all) > 0 && all[0].code != exitOK {
-		return exit(all[0].code)
+	worst := exitOK
+	for _, one := range all {
+		worst = max(worst, one.code)
+	}
+	if worst != exitOK {
+		return exit(worst)
 	}
 	return nil
 }
@@ -247,7 +254,8 @@ func (r *diffRun) report() (*compared, error) {
 	if err != nil {
 		return nil, err
 	}
-	out := &compared{}
+	r.skipped = r.skippedChanges(found)
+	out := &compared{changes: r.skipped.files()}
 	for _, d := range found {
 		for i := range d.Changes {
 			out.changes += fmt.Sprintln(d.Targets, d.Protocol, d.Changes[i])
@@ -257,22 +265,71 @@ func (r *diffRun) report() (*compared, error) {
 	switch r.output {
 	case "json":
 		err = encodeJSON(&b, struct {
-			Differences []*difference `json:"differences"`
-			NotCompared []string      `json:"notCompared"`
-		}{found, r.notCompared(found)})
+			Differences  []*difference `json:"differences"`
+			NotCompared  []string      `json:"notCompared"`
+			SkippedInput skippedInput  `json:"skippedInput,omitempty"`
+		}{found, r.notCompared(found), r.skipped})
 	case "markdown":
 		r.writeMarkdown(&b, found)
 	default:
 		r.write(&b, found)
 	}
 	switch {
-	case slices.ContainsFunc(found, func(d *difference) bool { return len(d.Changes) > 0 }):
+	case r.skipped.affectsResult():
+		out.code = exitError
+	case hasChanges(found):
 		out.code = exitDenied
 	case len(r.unclear) > 0 && len(r.changed) > 0:
 		out.code = exitError
 	}
 	out.text = b.String()
 	return out, err
+}
+
+func hasChanges(found []*difference) bool {
+	return slices.ContainsFunc(found, func(d *difference) bool { return len(d.Changes) > 0 })
+}
+
+// skippedChanges returns the skipped input that differs between the two sides.
+// It adds unchanged skipped input that applies to the same target as an edited
+// policy, because that can hide the effect of the edit.
+func (r *diffRun) skippedChanges(found []*difference) skippedInput {
+	var edited []istio.Object
+	for _, d := range found {
+		for _, name := range d.Targets {
+			if parts := strings.SplitN(name, "/", 3); len(d.Edits) > 0 && len(parts) == 3 {
+				edited = append(edited, istio.Object{Kind: parts[0], Namespace: parts[1], Name: parts[2]})
+			}
+		}
+	}
+	var out skippedInput
+	listed := map[string]bool{}
+	for _, i := range []int{1, 0} {
+		set, other := r.sets[i], map[[sha256.Size]byte]int{}
+		for _, k := range r.sets[1-i].Skipped {
+			other[k.Digest]++
+		}
+		for _, k := range skippedFor(set, targetsOf(r.For, r.namespace)...) {
+			other[k.Digest]--
+			switch {
+			case other[k.Digest] < 0:
+				k.Changed, k.AffectsResult = true, k.AffectsResult || k.Content == manifest.ContentTopology
+			case i == 1 && slices.ContainsFunc(edited, func(o istio.Object) bool { return set.Affects(&k.Skip, o) }):
+				k.AffectsResult = !hasChanges(found)
+			default:
+				continue
+			}
+			name, err := filepath.Rel(r.names[i], k.File)
+			if err != nil {
+				name = k.File
+			}
+			if !listed[name] {
+				listed[name] = true
+				out = append(out, k)
+			}
+		}
+	}
+	return out
 }
 
 // targets are what is compared: the one that is asked for, or all that either side has.
@@ -293,7 +350,7 @@ func (r *diffRun) targets() ([]string, error) {
 	for _, o := range slices.Concat(inParallel(r.sets[:], way.Targets)...) {
 		out = append(out, manifest.ObjectName(o))
 	}
-	if len(out) == 0 {
+	if len(out) == 0 && !skippedFor(r.sets[0]).affectsResult() && !skippedFor(r.sets[1]).affectsResult() {
 		for _, set := range r.sets {
 			if len(set.Policies) == 0 && (len(set.Chains) > 0 || len(r.sets[0].Policies)+len(r.sets[1].Policies) == 0) {
 				return nil, noPolicies(set, "diff")

@@ -36,7 +36,10 @@ func (r *diffRun) writeMarkdown(w io.Writer, found []*difference) {
 		}
 	}
 	fmt.Fprintln(w, "## Authorization changes")
-	if len(gains)+len(losses)+len(others) == 0 {
+	if r.skipped.affectsResult() {
+		fmt.Fprintln(w, "\n**This comparison is incomplete.** Decisions may have changed in files that could not be "+
+			"read. They are listed below.")
+	} else if len(gains)+len(losses)+len(others) == 0 {
 		fmt.Fprintln(w, "\nNo decision changes were found.")
 	}
 	for _, part := range []struct {

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 )
 
 func (r *diffRun) write(w io.Writer, found []*difference) {
@@ -44,6 +46,9 @@ func (r *diffRun) write(w io.Writer, found []*difference) {
 		fmt.Fprintln(w, what)
 	}
 	switch {
+	case changes == 0 && r.skipped.affectsResult():
+		fmt.Fprintln(w, "incomplete: decisions may have changed, because some input could not be compared")
+		return
 	case requests == 0 && len(notCompared) > 0:
 		fmt.Fprintln(w, "no other changes: all other policies are identical")
 		return
@@ -72,6 +77,13 @@ func (r *diffRun) notCompared(found []*difference) []string {
 		}
 	}
 	out := append([]string{}, r.unclear...)
+	for _, k := range r.skipped {
+		what := " is unchanged, but may alter the effect of the changes: it "
+		if k.Changed {
+			what = " changed, but was not compared: it "
+		}
+		out = append(out, lint.OneLine(k.File+what+k.Reason))
+	}
 	policy := func(kind, name, why string, before, after proto.Message) {
 		what := "changed"
 		switch {

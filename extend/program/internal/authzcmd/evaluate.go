@@ -95,6 +95,7 @@ func (q *question) answer(c *cobra.Command) (*result, []answered, error) {
 			return nil, nil, err
 		}
 		out.Notes = append(out.Notes, notes...)
+		out.accountForSkipped(q.set, target)
 	}
 	return out, all, nil
 }

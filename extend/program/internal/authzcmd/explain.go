@@ -56,7 +56,7 @@ func explain(out *result, all []answered) error {
 				return err
 			}
 		}
-		if len(o.all) > 1 || len(all) > 1 {
+		if (len(o.all) > 1 || len(all) > 1) && (len(all) == 1 || len(out.Possibilities) == len(all)) {
 			way := o.passed()
 			if len(all) > 1 {
 				out.Possibilities[i].Way = way

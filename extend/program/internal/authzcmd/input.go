@@ -21,6 +21,7 @@ type input struct {
 	exclude   []string
 	excluded  []string // those of exclude that have left something out
 	verbose   bool
+	quiet     bool // the command decides which skipped files to warn about
 	variant   string
 	overlays  bool            // each that patches policies is a version
 	cache     *manifest.Cache // for a command that reads more than one input; nil for none
@@ -46,6 +47,9 @@ func noPolicies(set *manifest.Set, verb string) error {
 	if len(set.Chains) > 0 {
 		return fmt.Errorf("%s requires AuthorizationPolicy resources, but the input contains Envoy filter chains; "+
 			"convert them with \"waypoint authz convert\"", verb)
+	}
+	if skipped := skippedFor(set); skipped.affectsResult() {
+		return fmt.Errorf("no AuthorizationPolicy could be read; skipped %s", skipped.files())
 	}
 	return errors.New("no AuthorizationPolicy found in the input (use -v to list what was ignored)")
 }
@@ -95,20 +99,8 @@ func (in *input) told(cmd *cobra.Command, set *manifest.Set, others []manifest.V
 		fmt.Fprintf(cmd.ErrOrStderr(), "note: files or documents skipped because they are templates, patches or not "+
 			"valid Kubernetes resources: %d (use -v to list them)\n", set.LeftOut)
 	}
-	for i, file := range set.Templates {
-		if i == listed && !in.verbose {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warning: skipped %d more files with policy templates (use -v to list them)\n", len(set.Templates)-listed)
-			break
-		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: skipped %s because its policies have template placeholders; pass "+
-			"the rendered output instead, for example from `helm template`\n", file)
-	}
-	for i, wrong := range set.Mistaken {
-		if i == listed && !in.verbose {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warning: skipped %d more invalid resources (use -v to list them)\n", len(set.Mistaken)-listed)
-			break
-		}
-		fmt.Fprintf(cmd.ErrOrStderr(), "warning: skipped %v\n", wrong)
+	if !in.quiet {
+		in.warnSkipped(cmd, set)
 	}
 	in.twice(cmd, set)
 	unbuilt := slices.DeleteFunc(slices.Clone(set.Kustomized), func(folder string) bool {

@@ -36,14 +36,14 @@ To turn rules off for a single policy, annotate it with
 ` + lint.DisableAnnotation + `: RULE,RULE.
 
 Exit codes: 0 if there are no warnings or errors, 1 if there are, 2 if the input
-is invalid.`,
+is invalid or has policies that could not be read.`,
 		Example: `  waypoint authz lint -f policies/
   kubectl get authorizationpolicies,requestauthentications,services,gateways,namespaces,deployments -A -o yaml | waypoint authz lint -f -
   waypoint authz lint -f policies/ --disable path-bypass,host-port`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.also(args)
-			r.overlays = true
+			r.overlays, r.quiet = true, true
 			collectSeldom(390 << 20) // hooks and CI jobs run it beside others: with what is not on the heap it stays below 500 MB
 			return r.run(cmd)
 		},
@@ -97,6 +97,9 @@ func (r *lintRun) run(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+	if slices.ContainsFunc(findings, isUnreadPolicy) {
+		return exit(exitError)
+	}
 	if lint.Failing(findings) > 0 {
 		return exit(exitDenied)
 	}
@@ -124,7 +127,7 @@ func (r *lintRun) findings(cmd *cobra.Command) ([]lint.Finding, error) {
 			}
 		}
 	}
-	if policies == 0 {
+	if policies == 0 && !slices.ContainsFunc(out, isUnreadPolicy) {
 		return nil, noPolicies(all[0].Set, "lint")
 	}
 	if len(all) > 1 {
@@ -133,6 +136,11 @@ func (r *lintRun) findings(cmd *cobra.Command) ([]lint.Finding, error) {
 			"--variant to choose one)\n", len(all))
 	}
 	return out, nil
+}
+
+// isUnreadPolicy reports whether a finding is about policies that were skipped.
+func isUnreadPolicy(f lint.Finding) bool {
+	return f.Rule == lint.SkippedRule && f.Severity == lint.Error
 }
 
 func writeFindings(w io.Writer, findings []lint.Finding) {

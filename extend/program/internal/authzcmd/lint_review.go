@@ -95,7 +95,7 @@ func writeSARIF(cmd *cobra.Command, findings []lint.Finding) error {
 		f := &findings[i]
 		result := sarifResult{
 			RuleID: f.Rule, RuleIndex: slices.IndexFunc(rules, func(r lint.Rule) bool { return r.ID == f.Rule }), Level: levels[f.Severity].sarif,
-			Message: sarifText{f.Object + ": " + f.Text + ".\n" + remedy(f) + "."}, Locations: make([]sarifLocation, 1),
+			Message: sarifText{sarifPlain(f.Object+": "+f.Text) + ".\n" + sarifPlain(remedy(f)) + "."}, Locations: make([]sarifLocation, 1),
 			PartialFingerprints: map[string]string{"finding/v1": fingerprint(f)},
 		}
 		at := &result.Locations[0].PhysicalLocation
@@ -104,6 +104,12 @@ func writeSARIF(cmd *cobra.Command, findings []lint.Finding) error {
 		run.Results = append(run.Results, result)
 	}
 	return writeJSON(cmd, sarif{"https://docs.oasis-open.org/sarif/sarif/v2.1.0/errata01/os/schemas/sarif-schema-2.1.0.json", "2.1.0", []sarifRun{run}})
+}
+
+// sarifPlain escapes what SARIF interprets in a message: square brackets form
+// links (section 3.11.6) and braces form placeholders (section 3.11.5).
+func sarifPlain(text string) string {
+	return strings.NewReplacer(`\`, `\\`, "[", `\[`, "]", `\]`, "{", "{{", "}", "}}").Replace(lint.OneLine(text))
 }
 
 // remedy begins a sentence.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
 	"github.com/gowaypoint/gowaypoint/extend/program/internal/complete"
@@ -34,6 +35,8 @@ type replayResult struct {
 	Lines      int            `json:"lines"`
 	Unread     int            `json:"unread"`
 	Notes      []string       `json:"notes,omitempty"`
+	// SkippedInput is the relevant input that could not be evaluated.
+	SkippedInput skippedInput `json:"skippedInput,omitempty"`
 }
 
 func replayCommand() *cobra.Command {
@@ -105,10 +108,15 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 	}
 	out := replayResult{Report: &traffic.Report{}, NotDecided: map[string]int{}}
 	others := 0
+	called := map[istio.Object]bool{} // The zero Object stands for an unknown target.
 	stats, err := r.logs.read(cmd, files, func(e *traffic.Entry) error {
 		if !after.Concerns(e) {
 			others++
 			return nil
+		}
+		if len(after.Set.Skipped) > 0 || before != nil && len(before.Set.Skipped) > 0 {
+			o, _ := e.Object()
+			called[o] = true
 		}
 		a, err := after.Decide(e)
 		var was *traffic.Answer
@@ -138,6 +146,14 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 		return fmt.Errorf("none of the %d requests in the log was sent to %s", others, r.For)
 	}
 	out.Done()
+	targets := targetsOf(r.For, r.namespace)
+	if r.For == "" && !called[istio.Object{}] {
+		targets = slices.Collect(maps.Keys(called))
+	}
+	out.SkippedInput = skippedFor(after.Set, targets...)
+	if before != nil {
+		out.SkippedInput = append(out.SkippedInput, skippedFor(before.Set, targets...)...)
+	}
 	out.Lines, out.Unread, out.Notes = stats.Lines, stats.Unread, after.Notes
 	if others > 0 {
 		out.Notes = append(out.Notes, fmt.Sprintf("requests skipped because they were not sent to %s: %d", r.For, others))
@@ -148,11 +164,15 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 		}
 	} else {
 		out.write(cmd.OutOrStdout(), before != nil)
+		out.SkippedInput.write(cmd.OutOrStdout(), "")
 		for _, note := range out.Notes {
 			fmt.Fprintln(cmd.ErrOrStderr(), "note:", note)
 		}
 	}
 	told(cmd.ErrOrStderr(), stats)
+	if out.SkippedInput.affectsResult() {
+		return exit(exitError)
+	}
 	if len(out.Groups)+len(out.NotDecided)+out.Unread > 0 {
 		return exit(exitDenied)
 	}

@@ -34,6 +34,8 @@ type result struct {
 	Request     requestInfo `json:"request"`
 	Warnings    []string    `json:"warnings,omitempty"`
 	Notes       []string    `json:"notes,omitempty"`
+	// SkippedInput is the relevant input that could not be evaluated.
+	SkippedInput skippedInput `json:"skippedInput,omitempty"`
 	// By is the proxy that gives the verdict, where it is not the waypoint that For names.
 	By *proxyInfo `json:"by,omitempty"`
 	// Possibilities are the answers to what the input leaves open.

@@ -1,0 +1,227 @@
+package manifest
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// Content classifies skipped input by how it can change a decision.
+type Content uint8
+
+// The classes of skipped input, from the least to the most significant.
+const (
+	// ContentOther shows no sign of affecting a decision.
+	ContentOther Content = iota
+	// ContentTopology can change which proxies enforce which policies.
+	ContentTopology
+	// ContentUnknown is applied with the input but is not available, such as a
+	// remote base. It may contain policies.
+	ContentUnknown
+	// ContentPolicy defines or modifies a policy.
+	ContentPolicy
+)
+
+// Skip describes relevant input that could not be evaluated, such as a policy
+// in a Helm template. A caller that sets [Options.Repository] must report it.
+type Skip struct {
+	File string `json:"file"`
+	// Line starts at 1. It is 0 if the whole file was skipped.
+	Line int `json:"line,omitempty"`
+	// Reason completes a sentence whose subject is the file.
+	Reason  string  `json:"reason"`
+	Content Content `json:"-"`
+	// Digest changes whenever the skipped text, or a value that would be
+	// substituted into it, changes. It does not depend on the file's path.
+	Digest [sha256.Size]byte `json:"-"`
+
+	// scopes has one entry per skipped policy. Without entries, the policies
+	// can apply to anything.
+	scopes []skipScope
+	// objects are the Services, Gateways and Namespaces that it may define.
+	objects []istio.Object
+	// variables are the names of the ${...} placeholders in the text.
+	variables []string
+	// overlay is the directory of the kustomization that it belongs to.
+	overlay string
+}
+
+// skipScope holds the literal parts of a skipped policy. An empty field is
+// unknown.
+type skipScope struct {
+	namespace, action string
+	services          []string
+}
+
+// Place returns the location of the skipped input.
+func (k *Skip) Place() Place { return Place{File: k.File, Line: k.Line} }
+
+// OnlyDenies reports whether the skipped input can only add denials.
+func (k *Skip) OnlyDenies() bool {
+	return len(k.scopes) > 0 && !slices.ContainsFunc(k.scopes, func(s skipScope) bool {
+		return s.action != "DENY" && s.action != "CUSTOM"
+	})
+}
+
+// OnlyAdds reports whether the skipped input consists of complete policies, as
+// opposed to patches that may modify the policies that were read.
+func (k *Skip) OnlyAdds() bool {
+	return len(k.scopes) > 0 && !slices.ContainsFunc(k.scopes, func(s skipScope) bool { return s.action == "" })
+}
+
+// Affects reports whether skipped input can change a decision for the target.
+// The waypoint is optional and overrides the one that the labels select.
+func (s *Set) Affects(k *Skip, target istio.Object, waypoint ...istio.Object) bool {
+	if k.Content < ContentUnknown {
+		return slices.ContainsFunc(k.objects, func(o istio.Object) bool {
+			if o.Kind == "Namespace" {
+				return o.Name == target.Namespace && !s.mesh.knows(o.Name)
+			}
+			return o.Kind == target.Kind && o.Name == target.Name &&
+				s.service(target) == nil && s.Gateway(target.Namespace, target.Name) == nil
+		})
+	}
+	namespaces := []string{"", target.Namespace, s.RootNamespace()}
+	for _, w := range waypoint {
+		namespaces = append(namespaces, w.Namespace)
+	}
+	inherited, _ := s.WaypointIn(target.Namespace)
+	for _, w := range []*istio.Object{s.knownWaypoint(target), inherited} {
+		if w != nil {
+			namespaces = append(namespaces, w.Namespace)
+		}
+	}
+	return len(k.scopes) == 0 || slices.ContainsFunc(k.scopes, func(scope skipScope) bool {
+		return scope.action != "AUDIT" && slices.Contains(namespaces, scope.namespace) &&
+			(scope.services == nil || slices.Contains(scope.services, target.Name))
+	})
+}
+
+// literal returns the text, or "" if it contains a placeholder.
+func literal(text string) string {
+	if placeholder.MatchString(text) {
+		return ""
+	}
+	return text
+}
+
+// scopeOf extracts the literal parts of a policy that has placeholders.
+func scopeOf(n *node) skipScope {
+	scope := skipScope{namespace: literal(n.get("metadata").str("namespace")), action: "ALLOW"}
+	spec := n.get("spec")
+	if action := literal(spec.str("action")); action != "" {
+		scope.action = action
+	}
+	if n.str("kind") == "PeerAuthentication" { // It can remove the identity that a DENY matches.
+		scope.action = ""
+	}
+	refs := spec.get("targetRefs").elements()
+	if ref := spec.get("targetRef"); ref != nil && len(refs) == 0 {
+		refs = []*node{ref}
+	}
+	for _, ref := range refs {
+		name, kind := literal(ref.str("name")), ref.str("kind")
+		if name == "" || kind != "Service" && kind != "ServiceEntry" {
+			scope.services = nil
+			break
+		}
+		scope.services = append(scope.services, name)
+	}
+	return scope
+}
+
+var (
+	variableName = regexp.MustCompile(`\$\{(\w+)`)
+	// concernsSecurity matches the kinds of security.istio.io in unparsed text.
+	concernsSecurity = regexp.MustCompile(`\bkind\W{1,5}(AuthorizationPolicy|(Request|Peer)Authentication)\b`)
+	// concernsTopology matches settings that select the enforcing proxies.
+	concernsTopology = regexp.MustCompile(
+		`istio\.io/(use-waypoint|dataplane-mode|ingress-use-waypoint|waypoint-for)|istio-waypoint|istio-injection`)
+	nameField = regexp.MustCompile(`\bname"?: *["']?([\w.-]+)`)
+)
+
+// hasPolicies reports whether unparsed text defines Istio policies. Linkerd has
+// a kind of the same name, and Istio's CRDs mention the kinds too.
+func hasPolicies(text []byte) bool {
+	contains := func(s string) bool { return bytes.Contains(text, []byte(s)) }
+	return concernsSecurity.Match(text) && !contains("kind: CustomResourceDefinition") &&
+		(contains("security.istio.io") || !contains("linkerd.io"))
+}
+
+// skip records skipped input. The text is what its digest is computed from.
+func (r *reader) skip(k Skip, text []byte) {
+	k.Digest = sha256.Sum256(append([]byte(r.appliedTo+"\n"), text...))
+	for _, m := range variableName.FindAllSubmatch(text, -1) {
+		k.variables = append(k.variables, string(m[1]))
+	}
+	r.set.Skipped = append(r.set.Skipped, k)
+}
+
+// skipFile records a file that cannot be parsed, if it looks relevant.
+func (r *reader) skipFile(file string, text []byte, reason string) {
+	r.leaveOut(Place{File: file}, "file", reason)
+	k := Skip{File: file, Reason: reason}
+	switch {
+	case hasPolicies(text):
+		k.Content, k.scopes = ContentPolicy, r.templateScopes(text)
+	case concernsTopology.Match(text):
+		k.Content, k.objects = ContentTopology, mentionedObjects(text)
+	case reason == notYAML:
+		if k.objects = mentionedObjects(text); k.objects == nil {
+			return
+		}
+	default:
+		return
+	}
+	r.skip(k, append(chartInputs(file, text), text...))
+}
+
+// mentionedObjects returns the Services, Gateways and Namespaces that unparsed
+// text may define.
+func mentionedObjects(text []byte) []istio.Object {
+	var objects []istio.Object
+	documents, _ := Split(text)
+	for _, d := range documents {
+		kind := kindLine.FindSubmatch(d)
+		_, metadata, _ := bytes.Cut(d, []byte("metadata"))
+		name := nameField.FindSubmatch(metadata)
+		if kind != nil && name != nil &&
+			slices.Contains([]string{"Service", "ServiceEntry", "Gateway", "Namespace"}, string(kind[1])) {
+			objects = append(objects, istio.Object{Kind: string(kind[1]), Name: string(name[1])})
+		}
+	}
+	return objects
+}
+
+// skipPolicy records a parsed policy that has an unresolved placeholder.
+func (r *reader) skipPolicy(o *object, problem string) {
+	r.leaveOut(o.at, o.String(), problem)
+	at := r.origin(o).At("")
+	r.skip(Skip{
+		File: at.File, Line: at.Line, Content: ContentPolicy, scopes: []skipScope{scopeOf(o.node)},
+		Reason: fmt.Sprintf("has %s, in which %s", o, problem),
+	}, o.node.json())
+}
+
+// recordVariables remembers values that Flux may substitute for placeholders.
+func (r *reader) recordVariables(values *node) {
+	for name, value := range textsOf(values) {
+		r.variables[name] = append(r.variables[name], value)
+	}
+}
+
+// finishSkipped adds the values of variables to the digests, so that a changed
+// value counts as a change of the policies that use it.
+func (r *reader) finishSkipped() {
+	for i := range r.set.Skipped {
+		k := &r.set.Skipped[i]
+		for _, name := range k.variables {
+			k.Digest = sha256.Sum256(append(k.Digest[:], strings.Join(r.variables[name], "\x00")...))
+		}
+	}
+}

@@ -1,0 +1,125 @@
+package authzcmd
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/lint"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// skippedFile is an entry of "skippedInput" in the JSON output.
+type skippedFile struct {
+	manifest.Skip
+	// AffectsResult is true if the result could be different with this input.
+	AffectsResult bool `json:"affectsResult"`
+	// Changed is set by diff if the input differs between the two sides.
+	Changed bool `json:"changed,omitempty"`
+}
+
+// skippedInput is the relevant input that a subcommand could not evaluate.
+// Every subcommand includes it in its output and exits with code 2 if it
+// affects the result.
+type skippedInput []skippedFile
+
+// skippedFor returns the skipped input of a set for a result about the given
+// targets. Without targets, the result is about all policies.
+func skippedFor(set *manifest.Set, targets ...istio.Object) skippedInput {
+	var out skippedInput
+	for i := range set.Skipped {
+		k := &set.Skipped[i]
+		affects := len(targets) == 0 && k.Content >= manifest.ContentUnknown ||
+			slices.ContainsFunc(targets, func(o istio.Object) bool { return set.Affects(k, o) })
+		out = append(out, skippedFile{Skip: *k, AffectsResult: affects})
+	}
+	return out
+}
+
+// targetsOf returns the target that --for names, or nil if it names none.
+func targetsOf(name, namespace string) []istio.Object {
+	o, err := manifest.ParseObjectIn(name, namespace)
+	if err != nil {
+		return nil
+	}
+	return []istio.Object{o}
+}
+
+// decisive returns the entries that affect the result.
+func (s skippedInput) decisive() []manifest.Skip {
+	var out []manifest.Skip
+	for i := range s {
+		if s[i].AffectsResult {
+			out = append(out, s[i].Skip)
+		}
+	}
+	return out
+}
+
+func (s skippedInput) affectsResult() bool { return len(s.decisive()) > 0 }
+
+// files lists the files that affect the result, separated by commas.
+func (s skippedInput) files() string {
+	var names []string
+	for _, k := range s.decisive() {
+		names = append(names, lint.OneLine(k.File))
+	}
+	return strings.Join(slices.Compact(names), ", ")
+}
+
+// write names the files that affect the result in a line of text output. The
+// prefix turns the line into a comment where the output is YAML.
+func (s skippedInput) write(w io.Writer, prefix string) {
+	if s.affectsResult() {
+		fmt.Fprintf(w, "%sincomplete: the result depends on skipped input: %s\n", prefix, s.files())
+	}
+}
+
+// err returns the error for exit code 2 if skipped input affects the result.
+func (s skippedInput) err() error {
+	if s.affectsResult() {
+		return exit(exitError)
+	}
+	return nil
+}
+
+// warnSkipped explains on standard error why each file was skipped.
+func (in *input) warnSkipped(cmd *cobra.Command, set *manifest.Set) {
+	for i := range set.Skipped {
+		if i == listed && !in.verbose {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d more files could not be evaluated (use -v to list them)\n",
+				len(set.Skipped)-listed)
+			return
+		}
+		k := &set.Skipped[i]
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", lint.OneLine(k.Place().String()+" "+k.Reason))
+	}
+}
+
+// accountForSkipped turns the decision into DEPENDS if skipped input could
+// change it. Additional policies cannot override a matching DENY policy, and
+// additional DENY policies cannot override any denial.
+func (r *result) accountForSkipped(set *manifest.Set, target *manifest.Target) {
+	denied := r.Verdict == "DENY"
+	explicit := denied && r.Policy != nil && r.Policy.Action == "DENY"
+	for i := range set.Skipped {
+		k := &set.Skipped[i]
+		stands := denied && k.OnlyDenies() || explicit && k.OnlyAdds()
+		r.SkippedInput = append(r.SkippedInput, skippedFile{
+			Skip: *k, AffectsResult: !stands && set.Affects(k, target.Object, target.Gateway),
+		})
+	}
+	if !r.SkippedInput.affectsResult() || r.Verdict == depends {
+		return
+	}
+	r.Possibilities = []possibility{{
+		When: "the skipped input changes nothing", Verdict: r.Verdict, Because: r.Because,
+		Policy: r.Policy, Nearest: r.Nearest, By: r.By,
+	}}
+	r.Verdict, r.Because = depends, "the decision depends on input that could not be read"
+	r.Status, r.Details, r.Policy, r.Nearest, r.Custom, r.By = 0, "", nil, nil, nil, nil
+}
