@@ -122,6 +122,9 @@ func TestPodIsIstiods(t *testing.T) {
 		if w, g := stock.Deployments[key].Labels[label], ours.Deployments[key].Labels[label]; w != g {
 			t.Errorf("Deployment label %s: Istio %q, ours %q", label, w, g)
 		}
+		if w, g := stock.Services[key].Labels[label], ours.Services[key].Labels[label]; w != g {
+			t.Errorf("Service label %s: Istio %q, ours %q", label, w, g)
+		}
 	}
 }
 

@@ -7,6 +7,8 @@ metadata:
   namespace: {{ .namespace | quote }}
   labels:
     {{- include "waypoint.labels" (dict "w" . "root" $) | nindent 4 }}
+    # Without this label, an enrolled namespace binds the Service to the waypoint itself.
+    gateway.istio.io/managed: istio.io-mesh-controller
   annotations:
     # ztunnel prefers a waypoint in its own zone, as with istiod's Service.
     {{- include "waypoint.merge" (list (dict "networking.istio.io/traffic-distribution" "PreferClose") .serviceAnnotations) | fromJson | toYaml | nindent 4 }}

@@ -483,6 +483,8 @@ metadata:
     app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: waypoint-0.1.0
+    # Without this label, an enrolled namespace binds the Service to the waypoint itself.
+    gateway.istio.io/managed: istio.io-mesh-controller
   annotations:
     # ztunnel prefers a waypoint in its own zone, as with istiod's Service.
     networking.istio.io/traffic-distribution: PreferClose
@@ -510,6 +512,8 @@ metadata:
     app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: waypoint-0.1.0
+    # Without this label, an enrolled namespace binds the Service to the waypoint itself.
+    gateway.istio.io/managed: istio.io-mesh-controller
   annotations:
     # ztunnel prefers a waypoint in its own zone, as with istiod's Service.
     networking.istio.io/traffic-distribution: PreferClose
@@ -556,22 +560,22 @@ metadata:
 # NOTES
 # Waypoint bookinfo/reviews-waypoint (for: workload) runs as service account reviews-waypoint.
 #   Wait until it is ready:
-#     kubectl -n bookinfo wait --for=condition=Programmed gateway/reviews-waypoint
+#     kubectl -n bookinfo rollout status deployment/reviews-waypoint --timeout=2m
 #   To use it for service account reviews, label that account's pods. List their Deployments:
 #     kubectl -n bookinfo get deployment -o jsonpath='{.items[?(@.spec.template.spec.serviceAccountName=="reviews")].metadata.name}'
 #   Add the label to each Deployment. This restarts its pods:
 #     kubectl -n bookinfo patch deployment NAME --type merge -p '{"spec":{"template":{"metadata":{"labels":{"istio.io/use-waypoint":"reviews-waypoint"}}}}}'
-#   Check its status and logs:
-#     istioctl proxy-status | grep reviews-waypoint
-#     kubectl -n bookinfo logs deployment/reviews-waypoint
+#   Check that it works, and read its logs:
+#     waypoint status -n bookinfo reviews-waypoint --wait 1m
+#     kubectl -n bookinfo logs -l gateway.networking.k8s.io/gateway-name=reviews-waypoint --prefix
 # 
 # Waypoint bookinfo/ratings-waypoint (for: all) runs as service account ratings-proxy.
 #   Wait until it is ready:
-#     kubectl -n bookinfo wait --for=condition=Programmed gateway/ratings-waypoint
+#     kubectl -n bookinfo rollout status deployment/ratings-waypoint --timeout=2m
 #   To use it for service account ratings, label that account's pods. List their Deployments:
 #     kubectl -n bookinfo get deployment -o jsonpath='{.items[?(@.spec.template.spec.serviceAccountName=="ratings")].metadata.name}'
 #   Add the label to each Deployment. This restarts its pods:
 #     kubectl -n bookinfo patch deployment NAME --type merge -p '{"spec":{"template":{"metadata":{"labels":{"istio.io/use-waypoint":"ratings-waypoint"}}}}}'
-#   Check its status and logs:
-#     istioctl proxy-status | grep ratings-waypoint
-#     kubectl -n bookinfo logs deployment/ratings-waypoint
+#   Check that it works, and read its logs:
+#     waypoint status -n bookinfo ratings-waypoint --wait 1m
+#     kubectl -n bookinfo logs -l gateway.networking.k8s.io/gateway-name=ratings-waypoint --prefix

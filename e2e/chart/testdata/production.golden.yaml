@@ -318,6 +318,8 @@ metadata:
     app.kubernetes.io/version: "0.1.0"
     app.kubernetes.io/managed-by: Helm
     helm.sh/chart: waypoint-0.1.0
+    # Without this label, an enrolled namespace binds the Service to the waypoint itself.
+    gateway.istio.io/managed: istio.io-mesh-controller
   annotations:
     # ztunnel prefers a waypoint in its own zone, as with istiod's Service.
     networking.istio.io/traffic-distribution: PreferClose
@@ -348,9 +350,9 @@ metadata:
 # NOTES
 # Waypoint shop/waypoint (for: service) runs as service account waypoint.
 #   Wait until it is ready:
-#     kubectl -n shop wait --for=condition=Programmed gateway/waypoint
+#     kubectl -n shop rollout status deployment/waypoint --timeout=2m
 #   To send traffic through it, label the namespace or a Service:
 #     kubectl label namespace shop istio.io/use-waypoint=waypoint
-#   Check its status and logs:
-#     istioctl proxy-status | grep waypoint
-#     kubectl -n shop logs deployment/waypoint
+#   Check that it works, and read its logs:
+#     waypoint status -n shop waypoint --wait 1m
+#     kubectl -n shop logs -l gateway.networking.k8s.io/gateway-name=waypoint --prefix
