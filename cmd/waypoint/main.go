@@ -5,6 +5,7 @@
 //	waypoint wait               wait until the waypoint next to us is ready
 //	waypoint tap                requests of a waypoint as they end, with verdict and reason
 //	waypoint top                what a waypoint does, live, by route and by policy
+//	waypoint dashboard          the admin UI for all replicas of a waypoint
 //	waypoint preflight          what would change if this took the place of an Envoy waypoint
 //	waypoint conformance        whether a live waypoint enforces the policies that are configured
 //	waypoint apply              a waypoint for one service account; also status, canary and delete

@@ -118,8 +118,9 @@ func (f *conformanceFlags) run(cmd *cobra.Command) error {
 		}
 	}
 	ctx, cancel := context.WithCancel(cmd.Context())
-	defer cancel() // ends kubectl port-forward, too
+	defer cancel()
 	cluster := &conformance.Cluster{Kubectl: f.cluster.command(), IstioNamespace: f.istioNamespace}
+	defer cluster.Close()
 	plan, err := f.plan(ctx, cmd, cluster)
 	if err != nil {
 		return usageError{err}
@@ -190,6 +191,9 @@ func (f *conformanceFlags) plan(ctx context.Context, cmd *cobra.Command, cluster
 	if len(f.files) > 0 {
 		set, err = manifest.Load(f.files, manifest.Options{Stdin: cmd.InOrStdin(), Namespace: f.namespace})
 	} else {
+		if err := cluster.CheckGateway(ctx, f.namespace, f.Gateway[len(f.namespace)+1:]); err != nil {
+			return nil, err
+		}
 		objects, notes, readErr := cluster.Configuration(ctx, f.namespace)
 		if readErr != nil {
 			return nil, readErr
@@ -223,10 +227,10 @@ func (f *conformanceFlags) client(ctx context.Context, cluster *conformance.Clus
 				return nil, err
 			}
 		}
-		if c.Waypoint, err = cluster.Kubectl.Forward(ctx, f.namespace, "deployment/"+gateway, 15008); err != nil {
+		if c.Waypoint, err = cluster.Forward(ctx, f.namespace, "deployment/"+gateway, 15008); err != nil {
 			return nil, err
 		}
-		if f.admin, err = cluster.Kubectl.Forward(ctx, f.namespace, "deployment/"+gateway, 15000); err != nil {
+		if f.admin, err = cluster.Forward(ctx, f.namespace, "deployment/"+gateway, 15000); err != nil {
 			return nil, err
 		}
 	}
@@ -243,7 +247,7 @@ func (f *conformanceFlags) client(ctx context.Context, cluster *conformance.Clus
 	}
 	c.Issuer, istiod.Address = istiod, f.istiod
 	if istiod.Address == "" {
-		istiod.Address, err = cluster.Kubectl.Forward(ctx, f.istioNamespace, "service/istiod", 15012)
+		istiod.Address, err = cluster.Forward(ctx, f.istioNamespace, "service/istiod", 15012)
 	}
 	return c, err
 }

@@ -88,7 +88,7 @@ func TestClusterFlags(t *testing.T) {
 	}
 	required := map[string]string{
 		"apply": "--service-account a --image a/b", "canary": "0% --service-account a",
-		"status": "gw", "delete": "gw", "conformance": "",
+		"status": "gw", "delete": "gw", "conformance": "", "top": "", "tap": "", "dashboard": "",
 	}
 	for _, c := range allCommands(command()) {
 		args, known := required[c.Name()]

@@ -104,7 +104,7 @@ func command(extensions ...extend.Extension) *cobra.Command {
 	addGroup(root, "Migrate and deploy",
 		preflightCommand(extensions), applyCommand(), statusCommand(), canaryCommand(), deleteCommand())
 	addGroup(root, "Authorization policies", authzcmd.Command(), conformanceCommand())
-	addGroup(root, "Observe traffic", topCommand(), tapCommand())
+	addGroup(root, "Observe traffic", topCommand(), tapCommand(), dashboardCommand())
 	addGroup(root, "Inside the waypoint pod", proxyCommand(extensions), requestCommand(), waitCommand())
 	root.AddCommand(versionCommand())
 	root.AddCommand(releaseCommands()...)

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -19,6 +20,7 @@ type rolloutFlags struct {
 	cluster   clusterFlags
 	yes       bool
 	force     bool
+	timeout   time.Duration
 }
 
 func (f *rolloutFlags) add(c *cobra.Command) *cobra.Command {
@@ -30,6 +32,8 @@ func (f *rolloutFlags) add(c *cobra.Command) *cobra.Command {
 func (f *rolloutFlags) addYes(c *cobra.Command) *cobra.Command {
 	c.Flags().BoolVar(&f.yes, "yes", false, "run the kubectl commands instead of printing them")
 	c.Flags().BoolVar(&f.force, "force", false, "continue even if the change leaves policies unenforced")
+	c.Flags().DurationVar(&f.timeout, "timeout", rollout.DefaultTimeout, "how long to wait for a waypoint's pods to "+
+		"become ready")
 	return f.add(c)
 }
 
@@ -62,13 +66,18 @@ func (f *rolloutFlags) do(c *cobra.Command, found *rollout.Found, steps []rollou
 		fmt.Fprintln(c.ErrOrStderr(), "\nNothing was changed. Add --yes to run these commands.")
 		return nil
 	}
-	said, err := rollout.Run(c.Context(), k, steps)
-	fmt.Fprint(out, said)
-	return err
+	return rollout.Run(c.Context(), k, steps, out, c.ErrOrStderr())
 }
 
 func (f *rolloutFlags) find(ctx context.Context) (*rollout.Found, error) {
-	return rollout.Find(ctx, f.cluster.command(), f.namespace)
+	if f.timeout <= 0 {
+		return nil, usageError{fmt.Errorf("invalid --timeout %v: must be positive", f.timeout)}
+	}
+	found, err := rollout.Find(ctx, f.cluster.command(), f.namespace)
+	if err == nil {
+		found.Timeout = f.timeout
+	}
+	return found, err
 }
 
 func applyCommand() *cobra.Command {
@@ -79,6 +88,9 @@ func applyCommand() *cobra.Command {
 		Long: `Create a waypoint Gateway for one service account and label the account's
 Services to use it. By default, the command only prints the kubectl commands.
 Add --yes to run them. You need kubectl and admin access to the namespace.
+
+The command moves traffic only after the waypoint's pods are ready and run the
+requested image. If they do not start, it prints the reason and changes no label.
 
 If the change would leave a policy unenforced, the command lists those policies
 and stops, unless you pass --force.`,
@@ -124,39 +136,6 @@ and stops, unless you pass --force.`,
 	return f.addYes(c)
 }
 
-func statusCommand() *cobra.Command {
-	f := &rolloutFlags{}
-	return f.add(&cobra.Command{
-		Use:   "status GATEWAY",
-		Short: "Check that traffic flows through a waypoint",
-		Long: `Check that istiod has programmed the waypoint, that it has ready pods, that
-Services use it and that it has handled requests. Also list the policies that
-apply to it. Each line starts with "ok" or "NO".
-
-Exits with code 1 if any check fails.`,
-		Example: "  waypoint status cart-waypoint -n shop",
-		Args:    cobra.ExactArgs(1),
-		RunE: func(c *cobra.Command, args []string) error {
-			facts, err := rollout.Status(c.Context(), f.cluster.command(), f.namespace, args[0])
-			if err != nil {
-				return err
-			}
-			good := true
-			for _, fact := range facts {
-				mark := "ok "
-				if !fact.Good {
-					mark, good = "NO ", false
-				}
-				fmt.Fprintln(c.OutOrStdout(), mark, fact.Text)
-			}
-			if !good {
-				return exitCode(1)
-			}
-			return nil
-		},
-	})
-}
-
 func canaryCommand() *cobra.Command {
 	f, o := &rolloutFlags{}, rollout.Options{}
 	c := &cobra.Command{
@@ -165,7 +144,8 @@ func canaryCommand() *cobra.Command {
 		Long: `Set the percentage of connections sent to the waypoint created by "waypoint
 apply". The remaining connections use the Services' previous waypoint. Use 100%
 to complete the rollout, or 0% to roll back at any stage. Percentages in between
-require Istio 1.32; earlier versions ignore the canary label.
+require Istio 1.32; earlier versions ignore the canary label. Traffic moves only to
+a waypoint with ready pods.
 
 By default, the command only prints the kubectl commands. Add --yes to run them.
 If the change would leave a policy unenforced, the command lists those policies

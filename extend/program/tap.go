@@ -1,45 +1,44 @@
 package program
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"net/url"
 	"strconv"
-	"strings"
 	"time"
-	"unicode"
 
 	"github.com/spf13/cobra"
 
 	"github.com/gowaypoint/gowaypoint/extend/program/internal/complete"
+	"github.com/gowaypoint/gowaypoint/extend/program/internal/replicas"
 	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 
 func tapCommand() *cobra.Command {
-	var base, service, path, status, client string
+	var service, path, status, client string
 	var raw bool
+	var target observeFlags
 	c := &cobra.Command{
-		Use:   "tap",
+		Use:   "tap [GATEWAY]",
 		Short: "Stream a waypoint's requests with their decisions and failure reasons",
 		Long: `Print a line for each request that the waypoint completes, with its status and the
-reason for any denial or failure. Run the command in the waypoint's pod, or use
-kubectl port-forward to reach its admin port.
+reason for any denial or failure. At most 100 requests per second are shown for
+each replica. The output reports how many were skipped.
 
-At most 100 requests per second are shown. The output reports how many were
-skipped.`,
-		Example: `  kubectl exec deploy/waypoint -- pilot-agent tap --status denied
-  kubectl port-forward deploy/waypoint 15000 & waypoint tap --service cart.shop --json`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			base, err := baseURL(base, adminPort)
+` + observeHelp,
+		Example: `  waypoint tap -n shop --status denied
+  waypoint tap -n shop cart-waypoint --service cart --json`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			base, err := target.adminURL(cmd, args)
 			if err != nil {
-				return usageError{fmt.Errorf("--admin: %w", err)}
+				return err
 			}
 			q := url.Values{}
 			for name, value := range map[string]string{"service": service, "path": path, "status": status, "client": client} {
@@ -47,11 +46,21 @@ skipped.`,
 					q.Set(name, value)
 				}
 			}
-			return showTap(cmd.Context(), base+"/tap?"+q.Encode(), raw, cmd.OutOrStdout())
+			if base != "" {
+				return showTap(cmd.Context(), base+"/tap?"+q.Encode(), raw, cmd.OutOrStdout())
+			}
+			if err := (tap.Filter{Status: status}).Check(); err != nil {
+				return usageError{err}
+			}
+			return target.follow(cmd, args, func(ctx context.Context, set *replicas.Set) error {
+				return set.Tap(ctx, q, tapPrinter(cmd.OutOrStdout(), raw), func(coverage *admin.Coverage) {
+					fmt.Fprintf(cmd.ErrOrStderr(), "Tapping waypoint %s: %s\n", set.Name(), coverage)
+				})
+			})
 		},
 	}
+	target.registerWithAdmin(c)
 	f := c.Flags()
-	f.StringVar(&base, "admin", "http://localhost:15000", "address of the waypoint's admin port")
 	f.StringVar(&service, "service", "", "show only services whose hostname contains this text")
 	f.StringVar(&path, "path", "", "show only paths with this prefix")
 	f.StringVar(&status, "status", "", "show only this status (503), status class (5xx), \"denied\" or \"failed\"")
@@ -61,43 +70,32 @@ skipped.`,
 	return c
 }
 
-// showTap writes lines until ctx ends.
+// showTap prints the stream of a single admin port until ctx is canceled.
 func showTap(ctx context.Context, address string, raw bool, out io.Writer) error {
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, address, http.NoBody)
-	if err != nil {
-		return fmt.Errorf("--admin: %w", err)
+	err := replicas.ReadTap(ctx, address, tapPrinter(out, raw))
+	var unreachable *url.Error
+	switch {
+	case ctx.Err() != nil:
+		return nil
+	case errors.As(err, &unreachable):
+		return unreachableAdmin(err)
 	}
-	answer, err := http.DefaultClient.Do(r)
-	if err != nil {
-		return fmt.Errorf("cannot reach the waypoint's admin port (set its address with --admin): %w", err)
-	}
-	defer func() { _ = answer.Body.Close() }() // it was read only
-	if answer.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(answer.Body, 4096)) // the status says enough without
-		return fmt.Errorf("the waypoint returned %s: %s", answer.Status, strings.TrimSpace(string(text)))
-	}
-	lines := bufio.NewScanner(answer.Body)
-	lines.Buffer(nil, 1<<20) // a line has some texts of 512 bytes each
-	for lines.Scan() {
-		var l admin.TapLine
-		if err := json.Unmarshal(lines.Bytes(), &l); err != nil {
-			return fmt.Errorf("%s: %w", address, err)
-		}
+	return err
+}
+
+// tapPrinter returns a function that prints a line as text, or as JSON if raw
+// is set. It omits heartbeats.
+func tapPrinter(out io.Writer, raw bool) func(*admin.TapLine) error {
+	return func(l *admin.TapLine) (err error) {
 		switch {
 		case l.Request == nil && l.Missed == 0:
 		case raw:
-			_, err = fmt.Fprintln(out, lines.Text())
+			err = json.NewEncoder(out).Encode(l)
 		default:
-			_, err = io.WriteString(out, tapText(&l))
+			_, err = io.WriteString(out, tapText(l))
 		}
-		if err != nil {
-			return err
-		}
+		return err
 	}
-	if ctx.Err() != nil {
-		return nil // the user has seen enough
-	}
-	return cmp.Or(lines.Err(), io.ErrUnexpectedEOF)
 }
 
 // tapText is a line for people.
@@ -125,10 +123,5 @@ func tapText(l *admin.TapLine) string {
 	if r.Reason != "" {
 		text += ": " + r.Reason
 	}
-	return missed + strings.Map(func(c rune) rune {
-		if unicode.IsPrint(c) {
-			return c
-		}
-		return '?'
-	}, text) + "\n"
+	return missed + printable(text) + "\n"
 }

@@ -3,58 +3,63 @@ package program
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/gowaypoint/gowaypoint/extend/program/internal/replicas"
 	"github.com/gowaypoint/gowaypoint/extend/program/internal/top"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 
 type topOptions struct {
-	url        string
 	interval   time.Duration
 	once, json bool
 	rows       int
-	// stay is how often to look within a window: the waypoint stops counting when nobody has looked for half a minute.
+	// stay is the longest time between two samples. The waypoint stops counting
+	// after 30 seconds without one.
 	stay time.Duration
 }
 
-// adminPort is where a waypoint has its admin pages.
-const adminPort = 15000
-
 func topCommand() *cobra.Command {
 	o := topOptions{stay: 10 * time.Second}
+	var target observeFlags
 	c := &cobra.Command{
-		Use:   "top",
+		Use:   "top [GATEWAY]",
 		Short: "Show live traffic by route, policy and failure cause",
 		Long: `Show request rates, errors, denials and latency per route, decisions per policy,
-and failures per cause. Run the command in the waypoint's pod, or use kubectl
-port-forward to reach its admin port.
+and failures per cause. The waypoint collects per-route statistics only while a
+client is watching, so the first figures appear after one interval.
 
-The waypoint collects per-route statistics only while a client is watching, so
-the first figures appear after one interval.`,
-		Example: `  kubectl exec deploy/waypoint -- pilot-agent top --once
-  kubectl port-forward deploy/waypoint 15000 & waypoint top
-  waypoint top --once --json | jq '.policies[] | select(.result == "denied" and .in_window > 0)'`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
+` + observeHelp,
+		Example: `  waypoint top -n shop
+  waypoint top -n shop cart-waypoint --once
+  waypoint top -n shop --once --json | jq '.policies[] | select(.result == "denied" and .in_window > 0)'`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.interval < 100*time.Millisecond {
 				return usageError{fmt.Errorf("invalid --interval %v: must be at least 100ms", o.interval)}
 			}
-			var err error
-			if o.url, err = baseURL(o.url, adminPort); err != nil {
-				return usageError{fmt.Errorf("--admin: %w", err)}
+			base, err := target.adminURL(cmd, args)
+			if err != nil {
+				return err
 			}
-			return o.run(cmd.Context(), cmd.OutOrStdout())
+			if base != "" {
+				return o.run(cmd.Context(), cmd.OutOrStdout(), adminSampler(base))
+			}
+			return target.follow(cmd, args, func(ctx context.Context, set *replicas.Set) error {
+				return o.run(ctx, cmd.OutOrStdout(), func(ctx context.Context) (*admin.Top, error) {
+					return set.Top(ctx), nil
+				})
+			})
 		},
 	}
+	target.registerWithAdmin(c)
 	f := c.Flags()
-	f.StringVar(&o.url, "admin", "http://localhost:15000", "address of the waypoint's admin port")
 	f.DurationVar(&o.interval, "interval", 2*time.Second, "refresh interval")
 	f.BoolVar(&o.once, "once", false, "print the statistics for one interval and exit")
 	f.BoolVar(&o.json, "json", false, "print each interval as a line of JSON")
@@ -62,9 +67,12 @@ the first figures appear after one interval.`,
 	return c
 }
 
-// run shows windows until ctx ends.
-func (o *topOptions) run(ctx context.Context, out io.Writer) error {
-	before, err := look(ctx, o.url)
+// A sampler returns a waypoint's current totals.
+type sampler func(context.Context) (*admin.Top, error)
+
+// run prints the statistics of each interval until ctx is canceled.
+func (o *topOptions) run(ctx context.Context, out io.Writer, sample sampler) error {
+	before, err := sample(ctx)
 	if err != nil {
 		return err
 	}
@@ -77,11 +85,11 @@ func (o *topOptions) run(ctx context.Context, out io.Writer) error {
 		case <-ctx.Done():
 			return nil
 		case <-stay.C:
-			_, _ = look(ctx, o.url) // the look that ends the window tells if it fails
+			_, _ = sample(ctx) // The sample at the end of the interval reports any error.
 			continue
 		case <-tick.C:
 		}
-		now, err := look(ctx, o.url)
+		now, err := sample(ctx)
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -124,25 +132,21 @@ func isTerminal(w io.Writer) bool {
 	return err == nil && info.Mode()&os.ModeCharDevice != 0
 }
 
-// look asks the admin port.
-func look(ctx context.Context, base string) (*admin.Top, error) {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, base+"/top", http.NoBody)
-	if err != nil {
-		return nil, fmt.Errorf("--admin %s: %w", base, err)
+// adminSampler returns a sampler for a single admin port.
+func adminSampler(base string) sampler {
+	return func(ctx context.Context) (*admin.Top, error) {
+		body, err := replicas.Fetch(ctx, base+"/top")
+		var status *replicas.StatusError
+		if errors.As(err, &status) {
+			return nil, fmt.Errorf("%s/top returned status %d; check that --admin points to a gowaypoint admin port",
+				base, status.Code)
+		} else if err != nil {
+			return nil, unreachableAdmin(err)
+		}
+		var t admin.Top
+		if err := json.Unmarshal(body, &t); err != nil {
+			return nil, fmt.Errorf("%s/top: %w", base, err)
+		}
+		return &t, nil
 	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return nil, fmt.Errorf("cannot reach the waypoint's admin port (set its address with --admin): %w", err)
-	}
-	defer func() { _ = resp.Body.Close() }()
-	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s/top returned %s; check that --admin points to a gowaypoint admin port", base, resp.Status)
-	}
-	var t admin.Top
-	if err := json.NewDecoder(resp.Body).Decode(&t); err != nil {
-		return nil, fmt.Errorf("%s/top: %w", base, err)
-	}
-	return &t, nil
 }

@@ -115,8 +115,8 @@ func TestTopStays(t *testing.T) {
 		_, _ = w.Write([]byte("{}")) // to memory
 	}))
 	defer s.Close()
-	o := topOptions{url: s.URL, interval: time.Hour, once: true, stay: 50 * time.Millisecond}
-	if err := o.run(ctx, io.Discard); err != nil {
+	o := topOptions{interval: time.Hour, once: true, stay: 50 * time.Millisecond}
+	if err := o.run(ctx, io.Discard, adminSampler(s.URL)); err != nil {
 		t.Fatal(err)
 	}
 	if n := looks.Load(); n < 4 {

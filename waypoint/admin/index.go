@@ -44,8 +44,13 @@ func (s *Server) help() string {
 
 // indexPage is what `istioctl dashboard proxy` opens.
 func (s *Server) indexPage(w http.ResponseWriter, _ *http.Request) {
+	writeIndex(w, podName(s.src.Node().GetId()), s.state().String(), s.pages())
+}
+
+// writeIndex responds with the admin UI, which links to the given endpoints.
+func writeIndex(w http.ResponseWriter, name, state string, endpoints []page) {
 	var pages strings.Builder
-	for _, p := range s.pages() {
+	for _, p := range endpoints {
 		path := html.EscapeString(p.path)
 		way := `<a href="` + path + `">` + path + `</a>`
 		if p.mutates {
@@ -54,7 +59,7 @@ func (s *Server) indexPage(w http.ResponseWriter, _ *http.Request) {
 		pages.WriteString(`<tr><td class="text">` + way + `</td><td class="text">` + html.EscapeString(p.help) + "</td></tr>\n")
 	}
 	w.Header().Set("Content-Security-Policy", policy)
-	filled := strings.NewReplacer("{name}", html.EscapeString(podName(s.src.Node().GetId())), "{state}", html.EscapeString(s.state().String()), "{pages}", pages.String())
+	filled := strings.NewReplacer("{name}", html.EscapeString(name), "{state}", html.EscapeString(state), "{pages}", pages.String())
 	say(w, http.StatusOK, htmlText, filled.Replace(indexHTML))
 }
 

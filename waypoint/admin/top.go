@@ -29,6 +29,8 @@ type Top struct {
 	State   string     `json:"state"`
 	Waiting string     `json:"waiting,omitempty"`
 	Control TopControl `json:"control"`
+	// Replicas is set only in a response that merges several replicas.
+	Replicas *Coverage `json:"replicas,omitempty"`
 }
 
 // TopControl is the connection to the control plane.

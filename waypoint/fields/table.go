@@ -40,6 +40,17 @@ func (c Class) String() string { return classNames[c] }
 // MarshalText implements encoding.TextMarshaler, for JSON.
 func (c Class) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
 
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (c *Class) UnmarshalText(text []byte) error {
+	for class := Honoured; class <= Refused; class++ {
+		if class.String() == string(text) {
+			*c = class
+			return nil
+		}
+	}
+	return fmt.Errorf("unknown field class %q", text)
+}
+
 // Rule is a line of fields.txt, or what stands in for one that is not there.
 type Rule struct {
 	// Path is the message's full name, a dot and the field. Types that are known as TypedStruct only begin with "struct:".

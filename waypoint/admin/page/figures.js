@@ -8,6 +8,7 @@
  * @typedef {{policy: string, action: string, result: string, enforcement: string, decisions: number}} Policy
  * @typedef {{cause: string, id?: string, service?: string, cluster?: string, route?: string, reason: string, look_at?: string, request?: string, source?: string, last?: string, count: number}} Failure
  * @typedef {{node?: string, at: string, since: string, state?: string, waiting?: string, control?: {connected: boolean, since: string, error?: string},
+ *   replicas?: {covered: number, total: number, missing?: {pod: string, reason: string}[], error?: string},
  *   routes?: Route[]|null, policies?: Policy[]|null, failures?: Failure[]|null, problems?: Own[]|null, causes?: Record<string, string>|null}} Top
  */
 

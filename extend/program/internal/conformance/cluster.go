@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/extend/program/internal/kubectl"
@@ -15,6 +16,41 @@ type Cluster struct {
 	Kubectl kubectl.Command
 	// IstioNamespace is istiod's; default istio-system.
 	IstioNamespace string
+
+	tunnels []*kubectl.Tunnel
+}
+
+// Forward forwards a local port to a port of target until Close is called, and
+// returns the local address.
+func (c *Cluster) Forward(ctx context.Context, namespace, target string, port int) (string, error) {
+	tunnel, err := c.Kubectl.Forward(ctx, namespace, target, port)
+	if err != nil {
+		return "", err
+	}
+	c.tunnels = append(c.tunnels, tunnel)
+	return tunnel.Address, nil
+}
+
+// Close stops all port forwarding.
+func (c *Cluster) Close() {
+	for _, tunnel := range c.tunnels {
+		tunnel.Close()
+	}
+}
+
+// CheckGateway returns an error if the Gateway does not exist.
+func (c *Cluster) CheckGateway(ctx context.Context, namespace, gateway string) error {
+	out, err := c.Kubectl.Run(ctx, "", "get", "gateways.gateway.networking.k8s.io", "-n", namespace,
+		"-o", "jsonpath={.items[*].metadata.name}")
+	names := strings.Fields(string(out))
+	if err != nil || slices.Contains(names, gateway) {
+		return err
+	}
+	hint := "check the namespace (-n)"
+	if len(names) > 0 {
+		hint = "existing Gateways: " + strings.Join(names, ", ")
+	}
+	return fmt.Errorf("the Gateway %s does not exist in namespace %s; %s", gateway, namespace, hint)
 }
 
 // configuration are the kinds that say what a waypoint has to enforce. A namespace's admin may not read all of them everywhere.

@@ -103,6 +103,10 @@ func Make(set *manifest.Set, o Options) (*Plan, error) {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 	}
+	if namespace, name, _ := strings.Cut(o.Gateway, "/"); !found && set.Gateway(namespace, name) == nil {
+		return nil, fmt.Errorf("the Gateway %s does not exist in the manifests, and no Service with a policy uses it",
+			o.Gateway)
+	}
 	if !found {
 		return nil, fmt.Errorf("found no Service that uses waypoint %s and has a policy", o.Gateway)
 	}

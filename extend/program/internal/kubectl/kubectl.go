@@ -1,15 +1,15 @@
-// Package kubectl talks to a cluster by the kubectl that its users have, with whatever that is configured with. So this program needs no client of its
-// own for Kubernetes, and has no rights but theirs.
+// Package kubectl accesses a cluster by running the user's kubectl. The binary
+// therefore needs no Kubernetes client, and has only the user's permissions.
 package kubectl
 
 import (
-	"bufio"
 	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"os/exec"
+	"regexp"
 	"strings"
 	"time"
 
@@ -39,11 +39,9 @@ func (c Command) Run(ctx context.Context, stdin string, args ...string) ([]byte,
 	cmd := exec.CommandContext(ctx, all[0], all[1:]...) //nolint:gosec // the user's own command
 	var said bytes.Buffer
 	cmd.Stderr, cmd.Stdin = &said, strings.NewReader(stdin)
+	cmd.WaitDelay = time.Second
 	out, err := cmd.Output()
-	switch {
-	case errors.Is(err, exec.ErrNotFound):
-		return nil, fmt.Errorf("%w: install kubectl, or set its path with --kubectl", err)
-	case err != nil:
+	if err != nil {
 		return nil, c.failed(args, err, &said)
 	}
 	return out, nil
@@ -58,41 +56,38 @@ func (c Command) Get(ctx context.Context, list any, args ...string) error {
 	return json.Unmarshal(b, list)
 }
 
-// Forward connects a port of this machine to one of a pod, named by such as deployment/waypoint, until the context ends.
-func (c Command) Forward(ctx context.Context, namespace, to string, port int) (address string, err error) {
-	args := c.with([]string{"port-forward", "-n", namespace, "--address", "127.0.0.1", to, fmt.Sprintf(":%d", port)})
-	cmd := exec.CommandContext(ctx, args[0], args[1:]...) //nolint:gosec // the user's own command
-	var said bytes.Buffer
-	cmd.Stderr = &said
-	cmd.WaitDelay = time.Second
-	out, err := cmd.StdoutPipe()
-	if err != nil {
-		return "", err
-	}
-	if err := cmd.Start(); err != nil {
-		return "", err
-	}
-	lines := bufio.NewScanner(out)
-	for lines.Scan() { // Forwarding from 127.0.0.1:40123 -> 15008
-		if rest, ok := strings.CutPrefix(lines.Text(), "Forwarding from "); ok {
-			address, _, _ = strings.Cut(rest, " ")
-			go func() {
-				for lines.Scan() { // it says so for each connection
-				}
-				_ = cmd.Wait() // it ends with the context
-			}()
-			return address, nil
-		}
-	}
-	err = cmd.Wait()
-	return "", c.failed(args[len(c):], err, &said)
+// ForbiddenError reports that the API server denied a request for lack of a
+// permission.
+type ForbiddenError struct {
+	Verb, Resource string
+	Detail         string // the kubectl command and its error message
 }
 
-// failed is what kubectl said. Its exit code is not ours, so the error does not have it.
-func (c Command) failed(args []string, err error, said *bytes.Buffer) error {
-	text := strings.TrimSpace(said.String())
-	if text == "" {
-		text = err.Error()
+func (e *ForbiddenError) Error() string {
+	return fmt.Sprintf("missing permission to %s %s: %s", e.Verb, e.Resource, e.Detail)
+}
+
+// IsForbidden reports whether err is a [ForbiddenError].
+func IsForbidden(err error) bool {
+	var forbidden *ForbiddenError
+	return errors.As(err, &forbidden)
+}
+
+var forbiddenMessage = regexp.MustCompile(`cannot (\w+) resource \\?"([^"\\]+)`)
+
+// failed returns the error for a failed call. It does not wrap err, because
+// kubectl's exit code must not become that of this process.
+func (c Command) failed(args []string, err error, stderr *bytes.Buffer) error {
+	if errors.Is(err, exec.ErrNotFound) {
+		return fmt.Errorf("%w: install kubectl, or set its path with --kubectl", err)
 	}
-	return fmt.Errorf("%s: %s", c.Line(args...), text)
+	text := strings.TrimSpace(stderr.String())
+	if text == "" {
+		text = fmt.Sprint(err)
+	}
+	text = c.Line(args...) + ": " + text
+	if m := forbiddenMessage.FindStringSubmatch(text); m != nil {
+		return &ForbiddenError{Verb: m[1], Resource: m[2], Detail: text}
+	}
+	return errors.New(text)
 }

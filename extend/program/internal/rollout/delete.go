@@ -18,8 +18,25 @@ func Delete(ctx context.Context, k kubectl.Command, f *Found, waypoint string) (
 func (f *Found) remove(waypoint string) (steps []Step, notes []string, err error) {
 	gone := place{f.name(), waypoint}
 	var waits []Step
+	var checks []Step
+	var h handover
+	services := slices.Clone(f.Services)
+	for i := range services {
+		s := &f.Services[i]
+		// If the remaining waypoint does not exist, Lost reports the consequences.
+		rest := f.restOf(s, gone)
+		if returnsTraffic(s, gone, 0) && rest.namespace == f.name() && f.gateway(rest.name) != nil &&
+			!slices.ContainsFunc(checks, func(c Step) bool { return c.ready.waypoint == rest }) {
+			checks = append(checks, f.awaitFallback(rest))
+		}
+		handedOver, err := h.add(f, s, gone, 0)
+		if err != nil {
+			return nil, nil, err
+		}
+		services[i] = *handedOver
+	}
 	// The namespace's label comes last of all: whoever named none itself goes by it.
-	for _, list := range [][]object{f.Services, f.entries, f.elsewhere, {f.Namespace}} {
+	for _, list := range [][]object{services, f.entries, f.elsewhere, {f.Namespace}} {
 		for i := range list {
 			o := &list[i]
 			relabelled, rest := f.without(o, gone)
@@ -49,7 +66,7 @@ func (f *Found) remove(waypoint string) (steps []Step, notes []string, err error
 	if err != nil {
 		return nil, nil, err
 	}
-	steps = append(append(steps, labelled...), waits...)
+	steps = slices.Concat(checks, h.steps(), steps, labelled, waits)
 	g := f.gateway(waypoint)
 	switch {
 	case g == nil && len(steps) == 0:

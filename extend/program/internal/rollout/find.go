@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/gowaypoint/gowaypoint/extend/program/internal/kubectl"
 )
@@ -14,11 +15,14 @@ import (
 type Found struct {
 	Namespace      object
 	Pods, Services []object
-	entries        []object // ServiceEntries and WorkloadEntries, which can name a waypoint as Services do
-	gateways       []object
-	policies       []object // AuthorizationPolicies and RequestAuthentications, those of Istio's own namespace too
-	extensions     []object // of extensionKinds
-	elsewhere      []object // of other namespaces, which name a waypoint of this one
+	// Timeout limits each wait for a waypoint's pods. Zero means DefaultTimeout.
+	Timeout time.Duration
+
+	entries    []object // ServiceEntries and WorkloadEntries, which can name a waypoint as Services do
+	gateways   []object
+	policies   []object // AuthorizationPolicies and RequestAuthentications, those of Istio's own namespace too
+	extensions []object // of extensionKinds
+	elsewhere  []object // of other namespaces, which name a waypoint of this one
 
 	networkPolicies []object
 	unread          []string // why some of what may refuse requests is not here

@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"fmt"
+	"io"
 	"os"
 	"slices"
 	"strings"
@@ -79,12 +80,13 @@ func TestNothingFollowsAFailedStep(t *testing.T) {
 		marked := slices.Clone(steps)
 		for j := range marked {
 			marked[j].Args = append([]string{marked[j].Args[0], fmt.Sprintf("step-%d", j)}, marked[j].Args[1:]...)
+			marked[j].ready, marked[j].delay = nil, 0 // The fake kubectl records every step as a call.
 			if marked[j].Until != nil {
 				marked[j].Until = &Until{Has: "done"}
 			}
 		}
 		log := t.TempDir() + "/calls"
-		_, err := Run(t.Context(), kubectl.Command{os.Args[0], "said", log, fails}, marked)
+		err := Run(t.Context(), kubectl.Command{os.Args[0], "said", log, fails}, marked, io.Discard, io.Discard)
 		calls, readErr := os.ReadFile(log) //nolint:gosec // the test's own
 		if err == nil || readErr != nil || strings.Count(string(calls), "\n") != i+1 {
 			t.Errorf("step %d fails: %v, %v, and these were done:\n%s", i, err, readErr, calls)

@@ -26,11 +26,12 @@ type object struct {
 	APIVersion string `json:"apiVersion"`
 	Kind       string `json:"kind"`
 	Metadata   struct {
-		Name        string            `json:"name"`
-		Namespace   string            `json:"namespace"`
-		Labels      map[string]string `json:"labels"`
-		Annotations map[string]string `json:"annotations"`
-		Owners      []owner           `json:"ownerReferences"`
+		Name              string            `json:"name"`
+		Namespace         string            `json:"namespace"`
+		Labels            map[string]string `json:"labels"`
+		Annotations       map[string]string `json:"annotations"`
+		Owners            []owner           `json:"ownerReferences"`
+		DeletionTimestamp string            `json:"deletionTimestamp"`
 	} `json:"metadata"`
 	Spec struct {
 		Selector           any         `json:"selector"`           // of a Service
@@ -39,9 +40,14 @@ type object struct {
 		TargetRef          *targetRef  `json:"targetRef"`
 		PodSelector        podSelector `json:"podSelector"`      // of a NetworkPolicy
 		GatewayClassName   string      `json:"gatewayClassName"` // of a Gateway
+		Listeners          []listener  `json:"listeners"`        // of a Gateway
+		Addresses          any         `json:"addresses"`        // of a Gateway; a ServiceEntry has strings
+		Infrastructure     any         `json:"infrastructure"`   // of a Gateway
+		Type               any         `json:"type"`             // of a Service
 	} `json:"spec"`
 	Status struct {
 		Conditions []condition `json:"conditions"`
+		Phase      any         `json:"phase"` // of a Pod; owners may use other types
 	} `json:"status"`
 
 	raw json.RawMessage // all of it
@@ -52,6 +58,25 @@ func (o *object) UnmarshalJSON(b []byte) error {
 	type plain object
 	o.raw = slices.Clone(b)
 	return json.Unmarshal(b, (*plain)(o))
+}
+
+type listener struct {
+	Protocol string `json:"protocol"`
+}
+
+func (l listener) isHBONE() bool { return l.Protocol == "HBONE" }
+
+// selfManaged reports whether a Gateway's Deployment comes from somewhere other
+// than istiod, such as the Helm chart. Such a Gateway has a Hostname address.
+func (o *object) selfManaged() bool {
+	addresses, _ := o.Spec.Addresses.([]any)
+	return slices.ContainsFunc(addresses, func(a any) bool { return look(a, "type") == "Hostname" })
+}
+
+// isGatewayService reports whether o is the Service of a waypoint.
+func (o *object) isGatewayService() bool {
+	return o.Metadata.Labels["gateway.istio.io/managed"] == "istio.io-mesh-controller" ||
+		o.Metadata.Labels["gateway.networking.k8s.io/gateway-class-name"] == waypointClass
 }
 
 type owner struct {

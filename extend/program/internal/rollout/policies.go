@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"github.com/gowaypoint/gowaypoint/extend/program/internal/kubectl"
 )
@@ -20,15 +21,21 @@ var entryKinds = []string{"serviceentries.networking.istio.io", "workloadentries
 // networkPolicies choose pods by labels, and so those of one waypoint.
 const networkPolicies = "networkpolicies.networking.k8s.io"
 
-// readExtensions reads what else may hold for one waypoint alone. It is asked kind by kind: an Istio can be without some, and not everybody may read them all.
-// That matters only to a Service that leaves a waypoint, so the error is kept for attach.
+// readExtensions reads the other resources that may apply to a single waypoint.
+// Each kind needs its own call, because it may not be installed or readable. An
+// error matters only if a Service leaves a waypoint, so it is saved for attach.
 func (f *Found) readExtensions(ctx context.Context, k kubectl.Command, namespace string) {
-	for _, kind := range slices.Concat(extensionKinds, entryKinds, []string{networkPolicies}) {
-		var found list
-		err := k.Get(ctx, &found, kind, "-n", namespace)
+	kinds := slices.Concat(extensionKinds, entryKinds, []string{networkPolicies})
+	found, errs := make([]list, len(kinds)), make([]error, len(kinds))
+	var calls sync.WaitGroup
+	for i, kind := range kinds {
+		calls.Go(func() { errs[i] = k.Get(ctx, &found[i], kind, "-n", namespace) })
+	}
+	calls.Wait()
+	for i, err := range errs {
 		switch {
 		case err == nil:
-			f.add(found.Items)
+			f.add(found[i].Items)
 		case !missing(err):
 			f.unread = append(f.unread, err.Error())
 		}

@@ -74,6 +74,10 @@ func Apply(f *Found, o Options) (steps []Step, notes []string, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
+	if g := f.gateway(to.name); g != nil && g.selfManaged() {
+		return nil, nil, fmt.Errorf("istiod does not manage the Deployment of waypoint %s, so --image cannot apply: "+
+			"use \"waypoint canary --name %[1]s\" to send it traffic", to.name)
+	}
 	services, notes, err := f.servicesOf(o.Account)
 	if err != nil {
 		return nil, nil, err
@@ -104,7 +108,7 @@ func Apply(f *Found, o Options) (steps []Step, notes []string, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	steps = append(steps, made, programmed(to))
+	steps = append(steps, made, f.awaitImage(to, &o.Image), programmed(to))
 	sent, err := f.send(services, to, o.Percent)
 	if err != nil {
 		return nil, nil, err
@@ -120,22 +124,34 @@ func Apply(f *Found, o Options) (steps []Step, notes []string, err error) {
 		"added to their pod templates"), err
 }
 
-// send sends a share of the connections of Services, one after the other, and then waits for istiod.
-func (f *Found) send(services []*object, to place, percent int) (steps []Step, err error) {
-	var waits []Step
+// send returns the steps that send a percentage of the Services' connections to
+// a waypoint. All preconditions come first, so that a failed one changes no
+// label. The waits for istiod come last.
+func (f *Found) send(services []*object, to place, percent int) ([]Step, error) {
+	var checks, changes, waits []Step
+	var h handover
 	for _, s := range services {
-		first, then, err := f.traffic(s, to, percent)
+		handedOver, err := h.add(f, s, to, percent)
 		if err != nil {
 			return nil, err
 		}
+		first, then, err := f.traffic(handedOver, to, percent)
+		if err != nil {
+			return nil, err
+		}
+		if rest := f.restOf(s, to); rest != (place{}) && returnsTraffic(s, to, percent) {
+			first = slices.Insert(first, 0, f.awaitFallback(rest))
+		}
 		for _, step := range first {
-			if step.change != nil || !slices.ContainsFunc(steps, func(other Step) bool { return slices.Equal(other.Args, step.Args) }) { // one question is enough
-				steps = append(steps, step)
+			if step.change != nil {
+				changes = append(changes, step)
+			} else if !slices.ContainsFunc(checks, func(c Step) bool { return slices.Equal(c.Args, step.Args) }) {
+				checks = append(checks, step)
 			}
 		}
 		waits = append(waits, then...)
 	}
-	return append(steps, waits...), nil
+	return slices.Concat(checks, h.steps(), changes, waits), nil
 }
 
 // servicesOf are the Services that lead to pods of an account.
@@ -231,7 +247,11 @@ func Canary(f *Found, o Options) (steps []Step, notes []string, err error) {
 		if steps, more, err = f.attach(to, services); err != nil {
 			return nil, nil, err
 		}
-		notes, steps = append(notes, more...), append(steps, programmed(to))
+		var image *string
+		if g := f.gateway(to.name); !g.selfManaged() && strings.Contains(g.Metadata.Annotations[proxyImage], "/") {
+			image = new(g.Metadata.Annotations[proxyImage])
+		}
+		notes, steps = append(notes, more...), append(steps, f.awaitImage(to, image), programmed(to))
 	}
 	sent, err := f.send(services, to, o.Percent)
 	return append(steps, sent...), notes, err

@@ -212,7 +212,10 @@ func TestOnlyItsOwnLabels(t *testing.T) {
 	}
 	f.elsewhere = append(f.elsewhere, other)
 	steps, _, err := f.remove("own")
-	if got, want := changes(steps), `label service near -n shop --overwrite istio.io/use-waypoint-
+	if got, want := changes(steps), `patch service near -n shop --type merge -p '{"metadata":{"annotations":{"istio.io/use-waypoint-canary-weight":"0"},"labels":{"istio.io/use-waypoint-canary":"waypoint","istio.io/use-waypoint-canary-namespace":null}}}'
+patch service near -n shop --type merge -p '{"metadata":{"annotations":{"gowaypoint.io/waypoint-before":null,"istio.io/use-waypoint-canary-weight":"0"},"labels":{"istio.io/use-waypoint":null,"istio.io/use-waypoint-canary":"own"}}}'
+label service near -n shop --overwrite istio.io/use-waypoint-canary-
+annotate service near -n shop --overwrite istio.io/use-waypoint-canary-weight-
 label serviceentry.networking.istio.io entry -n shop --overwrite istio.io/use-waypoint-
 label namespace web --overwrite istio.io/use-waypoint- istio.io/use-waypoint-namespace-
 delete gateway.gateway.networking.k8s.io own -n shop`; err != nil || got != want {
@@ -232,6 +235,9 @@ func TestApply(t *testing.T) {
 		got = append(got, line)
 	}
 	if want := `kubectl apply -f -
+kubectl wait -n shop --for=create deployment/cart-waypoint --timeout=2m0s
+kubectl wait -n shop '--for=jsonpath={.spec.template.spec.containers[?(@.name=="istio-proxy")].image}=registry.example/waypoint:1' deployment/cart-waypoint --timeout=2m0s
+kubectl rollout status -n shop deployment/cart-waypoint --timeout=2m0s
 kubectl wait -n shop --for=condition=Programmed gateway.gateway.networking.k8s.io/cart-waypoint --timeout=2m0s
 kubectl label service cart -n shop --overwrite istio.io/use-waypoint=cart-waypoint
 kubectl label service all -n shop --overwrite istio.io/use-waypoint=cart-waypoint

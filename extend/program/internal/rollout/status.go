@@ -1,117 +1,194 @@
 package rollout
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/extend/program/internal/kubectl"
+	"github.com/gowaypoint/gowaypoint/extend/program/internal/replicas"
 )
 
-// Fact is one thing that has to be so for traffic to go through a waypoint.
-type Fact struct {
-	Good bool
-	Text string
+// Result is the outcome of a [Check].
+type Result string
+
+// The results of a check. Only Failed makes a [Report] fail.
+const (
+	Passed  Result = "ok"
+	Warning Result = "warning"
+	Failed  Result = "failed"
+)
+
+// A Check is one observation about a waypoint.
+type Check struct {
+	// Name is the kind of check, such as "replicas" or "certificate".
+	Name    string `json:"name"`
+	Result  Result `json:"result"`
+	Message string `json:"message"`
+	// Hint says what to do. Every check that did not pass has one.
+	Hint string `json:"hint,omitempty"`
 }
 
-// Status says whether traffic goes through a waypoint: programmed by istiod, ready, bound, seen, and under which policies.
-func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) ([]Fact, error) {
-	var g object
-	if err := k.Get(ctx, &g, "gateway.gateway.networking.k8s.io", waypoint, "-n", namespace); err != nil {
-		return nil, err
-	}
-	found, err := Find(ctx, k, namespace)
+// A Report is the result of [Status]. Scripts rely on its JSON keys.
+type Report struct {
+	Namespace string  `json:"namespace"`
+	Gateway   string  `json:"gateway"`
+	OK        bool    `json:"ok"`
+	Checks    []Check `json:"checks"`
+	// Changing is true while pods are starting or terminating.
+	Changing bool `json:"-"`
+}
+
+func (r *Report) pass(name, message string) { r.add(name, Passed, message, "") }
+
+func (r *Report) add(name string, result Result, message, hint string) {
+	r.Checks = append(r.Checks, Check{name, result, message, hint})
+	r.OK = r.OK && result != Failed
+}
+
+// Status checks whether a waypoint works, using the observed state of the
+// cluster and of each replica. An empty name selects the default waypoint. The
+// error is non-nil only if the namespace cannot be read.
+func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) (*Report, error) {
+	f, err := Find(ctx, k, namespace)
 	if err != nil {
 		return nil, err
 	}
-	here := place{namespace, waypoint}
-	image := g.Metadata.Annotations[proxyImage]
-	if image == "" {
-		image = "Istio's default (Envoy)"
+	waypoint = cmp.Or(waypoint, replicas.DefaultGateway(f.waypoints()))
+	r := &Report{Namespace: namespace, Gateway: waypoint, OK: true}
+	if !r.checkGateway(f) {
+		return r, nil
 	}
-	facts := []Fact{{true, "image: " + image}, about(&g, "Programmed", "the Gateway is programmed by istiod")}
-	ready := 0
-	for i := range found.Pods {
-		p := &found.Pods[i]
-		if p.Metadata.Labels[gatewayName] == waypoint && about(p, "Ready", "").Good {
-			ready++
-		}
+	w, err := readWorkload(ctx, k, place{namespace, waypoint})
+	if err != nil {
+		return nil, err
 	}
-	facts = append(facts, Fact{ready > 0, fmt.Sprintf("ready pods: %d", ready)})
+	r.checkWorkload(f.gateway(waypoint), w)
+	f.readOthers(ctx, k, waypoint)
+	services := r.checkTraffic(f)
+	r.checkProxies(readProxies(ctx, k, namespace, w.pods))
+	r.checkPolicies(f, services)
+	return r, ctx.Err()
+}
 
-	var names []string
-	for i := range found.Services {
-		s := &found.Services[i]
-		canary, _ := led(s, useCanary, canaryNamespace)
-		switch here {
-		case found.waypointOf(s):
-			facts = append(facts, about(s, "istio.io/WaypointBound", "Service "+s.Metadata.Name+" uses the waypoint"))
-		case canary:
-			fact := about(s, "istio.io/WaypointBound", fmt.Sprintf("Service %s sends %s%% of its connections to the "+
-				"waypoint", s.Metadata.Name, s.Metadata.Annotations[canaryWeight]))
-			if c := s.condition("istio.io/WaypointBound"); c != nil && strings.Contains(c.Message, canaryRefused) {
-				fact.Good, fact.Text = false, fact.Text+": no, "+c.Message
-			}
-			facts = append(facts, fact)
+// checkGateway reports whether the Gateway exists and is a waypoint.
+func (r *Report) checkGateway(f *Found) bool {
+	switch g := f.gateway(r.Gateway); {
+	case g == nil:
+		r.add("gateway", Failed,
+			fmt.Sprintf("Gateway %s does not exist in namespace %s%s", r.Gateway, r.Namespace, others(f.waypoints())),
+			"Check the name and the namespace (-n), or create the waypoint.")
+		return false
+	case g.Spec.GatewayClassName != waypointClass && !slices.ContainsFunc(g.Spec.Listeners, listener.isHBONE):
+		r.add("gateway", Failed,
+			fmt.Sprintf("Gateway %s is not a waypoint: its class is %s", r.Gateway, g.Spec.GatewayClassName),
+			"Name a Gateway of class "+waypointClass+".")
+		return false
+	default:
+		r.checkCondition("gateway", g, "Programmed", "the Gateway is programmed by istiod",
+			"Check that istiod is running and that the Gateway's istio.io/rev label matches its revision.")
+		return true
+	}
+}
+
+// checkCondition checks that a status condition of an object is true.
+func (r *Report) checkCondition(name string, o *object, kind, claim, hint string) {
+	switch c := o.condition(kind); {
+	case c == nil:
+		r.add(name, Failed, claim+": not confirmed by istiod", hint)
+	case c.Status != "True":
+		r.add(name, Failed, fmt.Sprintf("%s: no (%s: %s)", claim, c.Reason, c.Message), hint)
+	default:
+		r.pass(name, claim)
+	}
+}
+
+// checkWorkload checks the number, the state and the images of the pods.
+func (r *Report) checkWorkload(g *object, w *workload) {
+	d, ready := w.deployment, w.readyPods()
+	wanted, describe := 1, "Check istiod's log: the Gateway has no Deployment."
+	if d != nil {
+		wanted = d.Spec.Replicas
+		describe = fmt.Sprintf("Check its Deployment: kubectl describe deployment -n %s %s", r.Namespace, d.Metadata.Name)
+		r.Changing = !d.rolledOut()
+	}
+	if message := fmt.Sprintf("ready pods: %d of %d", ready, wanted); ready == 0 || ready < wanted {
+		r.add("replicas", Failed, message, describe)
+	} else {
+		r.pass("replicas", message)
+	}
+	if d != nil && d.creationError() != "" {
+		r.add("replicas", Failed, "pods cannot be created: "+d.creationError(), describe)
+	}
+	var images []string
+	for i := range w.pods {
+		switch p := &w.pods[i]; {
+		case p.Terminating():
+			r.Changing = true
+		case p.Ready():
+			images = append(images, p.Image())
+		case p.Obstacle().Failing:
+			r.add("pod", Failed, "pod "+p.Name()+" is not ready: "+p.Obstacle().String(), p.Hint(r.Namespace))
 		default:
-			continue
-		}
-		names = append(names, s.Metadata.Name)
-	}
-	if len(names) == 0 {
-		facts = append(facts, Fact{false, "no Service in the namespace uses the waypoint: none has the label " + useWaypoint + "=" + waypoint})
-	}
-	if ready > 0 {
-		facts = append(facts, requests(ctx, k, namespace, waypoint))
-	}
-	return append(facts, found.inForce(waypoint, names)...), nil
-}
-
-// about says what a condition of an object says.
-func about(o *object, kind, text string) Fact {
-	if c := o.condition(kind); c != nil {
-		if c.Status != "True" {
-			text += fmt.Sprintf(": no (%s: %s)", c.Reason, c.Message)
-		}
-		return Fact{c.Status == "True", text}
-	}
-	return Fact{false, text + ": not confirmed by istiod"}
-}
-
-var requestsTotal = regexp.MustCompile(`(?m)^istio_requests_total\{.*\} (\S+)$`)
-
-// requests counts what the waypoint's pods have answered.
-func requests(ctx context.Context, k kubectl.Command, namespace, waypoint string) Fact {
-	b, err := k.Run(ctx, "", "exec", "-n", namespace, "deployment/"+waypoint, "--", "pilot-agent", "request", "GET", "stats/prometheus")
-	if err != nil {
-		return Fact{false, "cannot read the waypoint's metrics: " + err.Error()}
-	}
-	n := 0.0
-	for _, m := range requestsTotal.FindAllStringSubmatch(string(b), -1) {
-		if v, err := strconv.ParseFloat(m[1], 64); err == nil { // else it is no number of ours
-			n += v
+			r.add("pod", Warning, "pod "+p.Name()+" is not ready yet: "+p.Obstacle().String(), p.Hint(r.Namespace))
 		}
 	}
-	return Fact{n > 0, fmt.Sprintf("requests handled by one waypoint pod: %.0f", n)}
+	slices.Sort(images)
+	for _, image := range slices.Compact(images) {
+		r.pass("image", "running image: "+image)
+	}
+	if d != nil {
+		r.checkRequestedImage(g, w)
+	}
 }
 
-// inForce are the policies and extensions that name the waypoint or a Service behind it.
-func (f *Found) inForce(waypoint string, services []string) []Fact {
-	var facts []Fact
+// checkRequestedImage checks that the ready pods run the image that the Gateway
+// and the Deployment specify.
+func (r *Report) checkRequestedImage(g *object, w *workload) {
+	d, annotated := w.deployment, g.Metadata.Annotations[proxyImage]
+	image := d.Spec.Template.Image()
+	switch {
+	case g.selfManaged() && annotated != "" && annotated != image:
+		r.add("image", Warning, "the Gateway's "+proxyImage+" annotation has no effect",
+			"istiod does not manage this Deployment. Set the image in the Helm values.")
+	case !g.selfManaged() && !d.uses(annotated) && (annotated != "" || g.Spec.Infrastructure == nil):
+		hint := "If this persists, check istiod's log."
+		if annotated != "" && !strings.Contains(annotated, "/") {
+			hint = "Istio ignores an image name without a slash. Add the registry or repository."
+		}
+		r.add("image", Failed, fmt.Sprintf("the Gateway requests %s, but the Deployment has image %s",
+			cmp.Or(annotated, "Istio's default image"), image), hint)
+	case !d.rolledOut():
+		result := Warning
+		if !slices.ContainsFunc(w.pods, func(p replicas.Pod) bool { return p.Ready() && p.Image() == image }) {
+			result = Failed
+		}
+		r.add("image", result, "the rollout of image "+image+" is not complete",
+			fmt.Sprintf("Follow it with: kubectl rollout status -n %s deployment/%s", r.Namespace, d.Metadata.Name))
+	}
+}
+
+// checkPolicies lists the policies and extensions that target the waypoint or
+// one of its Services.
+func (r *Report) checkPolicies(f *Found, services []string) {
 	for _, p := range slices.Concat(f.policies, f.extensions) {
-		for _, r := range p.targets() {
-			target := strings.ToLower(r.Kind) + " " + r.Name
+		for _, ref := range p.targets() {
+			target := strings.ToLower(ref.Kind) + " " + ref.Name
 			switch {
-			case target != "gateway "+waypoint && (r.Kind != "Service" || !slices.Contains(services, r.Name)):
-			case p.Kind == "AuthorizationPolicy": // the only kind about which istiod says whether it holds
-				facts = append(facts, about(&p, "WaypointAccepted", "policy "+p.Metadata.Name+" applies to "+target))
+			case p.in() != r.Namespace:
+			case target != "gateway "+r.Gateway && (ref.Kind != "Service" || !slices.Contains(services, ref.Name)):
+			case p.Kind == "AuthorizationPolicy": // istiod reports a status only for this kind.
+				claim := "policy " + p.Metadata.Name + " applies to " + target
+				if c := p.condition("WaypointAccepted"); c != nil && c.Reason == "PartiallyInvalid" {
+					r.add("policy", Warning, claim+", but: "+c.Message, "Check the policy's other targetRefs.")
+					continue
+				}
+				r.checkCondition("policy", &p, "WaypointAccepted", claim, "Check the policy's targetRefs.")
 			default:
-				facts = append(facts, Fact{true, p.Kind + " " + p.Metadata.Name + " targets " + target})
+				r.pass("policy", p.Kind+" "+p.Metadata.Name+" targets "+target)
 			}
 		}
 	}
-	return facts
 }

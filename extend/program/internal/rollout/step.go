@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"io"
 	"maps"
 	"slices"
 	"strings"
@@ -21,6 +22,15 @@ type Step struct {
 	Until *Until
 	// change is what the step does to the mesh.
 	change *change
+	// ready, if set, replaces the call when the step is run, so that the command
+	// can report progress and why a pod fails.
+	ready *readiness
+	// delay, if set, makes the step a pause instead of a call.
+	delay time.Duration
+}
+
+func pause(d time.Duration) Step {
+	return Step{Args: []string{"sleep", fmt.Sprint(d.Seconds())}, delay: d}
 }
 
 // Until is what the output of a step has to have in the end, or no longer to have.
@@ -43,6 +53,12 @@ type fields = map[string]any
 func (s *Step) Line(k kubectl.Command) string {
 	line := k.Line(s.Args...)
 	switch {
+	case s.delay > 0:
+		return strings.Join(s.Args, " ")
+	case s.ready != nil:
+		for _, args := range slices.Backward(s.ready.prelude()) {
+			line = k.Line(args...) + "\n" + line
+		}
 	case s.Until != nil && s.Until.Not:
 		return "while " + line + " | grep -qF " + query.Quote(s.Until.Has) + "; do sleep 1; done"
 	case s.Until != nil:
@@ -53,25 +69,40 @@ func (s *Step) Line(k kubectl.Command) string {
 	return line
 }
 
-// patience is how long istiod may take to say what it has done. A new waypoint has as long for its image.
+// patience is how long istiod may take to report a change in a status.
 const patience = 2 * time.Minute
 
-// Run does the steps one after the other, and returns what kubectl says. It ends with the first that fails: those after it rely on it.
-func Run(ctx context.Context, k kubectl.Command, steps []Step) (said string, err error) {
+// Run executes the steps in order and stops at the first failure, because later
+// steps rely on earlier ones. It writes kubectl's output to out and progress
+// messages to log.
+func Run(ctx context.Context, k kubectl.Command, steps []Step, out, log io.Writer) error {
 	for i := range steps {
-		s := &steps[i]
-		if s.Until != nil {
-			if err := s.await(ctx, k); err != nil {
-				return said, err
+		var err error
+		switch s := &steps[i]; {
+		case s.ready != nil:
+			read := func(ctx context.Context) (*workload, error) { return readWorkload(ctx, k, s.ready.waypoint) }
+			// All such waits come before the first change to a Service or a pod.
+			if err = s.ready.await(ctx, read, log); err != nil {
+				err = fmt.Errorf("%w\nNo label was changed, so no traffic was moved", err)
 			}
-			continue
+		case s.delay > 0:
+			select {
+			case <-ctx.Done():
+				err = ctx.Err()
+			case <-time.After(s.delay):
+			}
+		case s.Until != nil:
+			err = s.await(ctx, k)
+		default:
+			var output []byte
+			output, err = k.Run(ctx, s.Stdin, s.Args...)
+			fmt.Fprint(out, string(output))
 		}
-		b, err := k.Run(ctx, s.Stdin, s.Args...)
-		if said += string(b); err != nil {
-			return said, err
+		if err != nil {
+			return err
 		}
 	}
-	return said, nil
+	return nil
 }
 
 func (s *Step) await(ctx context.Context, k kubectl.Command) error {

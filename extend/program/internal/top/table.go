@@ -20,8 +20,12 @@ func (w *Window) Table(rows int) string {
 	if requests > denied {
 		share = float64(errors) / float64(requests-denied)
 	}
-	fmt.Fprintf(&b, "%s  %s  requests %s/s  errors %s  denied %s/s\n\n", pod(w.Node), w.At.Format(time.TimeOnly),
+	fmt.Fprintf(&b, "%s  %s  requests %s/s  errors %s  denied %s/s", pod(w.Node), w.At.Format(time.TimeOnly),
 		rate(w.perSecond(requests)), percent(share), rate(w.perSecond(denied)))
+	if w.Replicas != nil {
+		fmt.Fprintf(&b, "  %s", w.Replicas)
+	}
+	b.WriteString("\n\n")
 
 	t := tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
 	line := func(cells ...string) { // the last one is on the left of its column, and as wide as it likes

@@ -20,6 +20,8 @@ type Window struct {
 	Routes   []Route   `json:"routes"`
 	Policies []Policy  `json:"policies"`
 	Failures []Failure `json:"failures"`
+	// Replicas is set if the window merges the replicas of a waypoint.
+	Replicas *admin.Coverage `json:"replicas,omitempty"`
 }
 
 // Route is one route in a window: those with the most requests come first.
@@ -55,6 +57,7 @@ type Failure struct {
 // Between makes the window from one look to a later one. What the later one has less of was counted anew in between.
 func Between(from, to *admin.Top) Window {
 	w := Window{Node: to.Node, At: to.At, Seconds: to.At.Sub(from.At).Seconds(), Routes: []Route{}, Policies: []Policy{}}
+	w.Replicas = to.Replicas
 	before := map[metrics.RouteKey]*metrics.RouteCounts{}
 	if from.Since.Equal(to.Since) {
 		for i := range from.Routes {

@@ -1,0 +1,95 @@
+package kubectl
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"fmt"
+	"os/exec"
+	"runtime"
+	"strings"
+	"time"
+)
+
+// Stream runs a long-lived kubectl command and calls line for each line of its
+// output. It returns after the process has exited, and kills the process when
+// ctx is canceled. The error is never nil.
+func (c Command) Stream(ctx context.Context, line func(string), args ...string) error {
+	// Linux sends the parent-death signal when the thread that started the
+	// child exits, so that thread must outlive the child.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+
+	all := c.with(args)
+	cmd := exec.CommandContext(ctx, all[0], all[1:]...) //nolint:gosec // the user's own command
+	var stderr bytes.Buffer
+	cmd.Stderr, cmd.WaitDelay = &stderr, time.Second
+	exitWithParent(cmd)
+	out, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return c.failed(args, err, &stderr)
+	}
+	// If kubectl is a wrapper script, its child may keep the pipe open.
+	defer context.AfterFunc(ctx, func() { _ = out.Close() })()
+	for lines := bufio.NewScanner(out); lines.Scan(); {
+		line(lines.Text())
+	}
+	if err = cmd.Wait(); err == nil {
+		return fmt.Errorf("%s exited", c.Line(args...))
+	}
+	return c.failed(args, err, &stderr)
+}
+
+// A Tunnel is a running kubectl port-forward.
+type Tunnel struct {
+	// Address is the loopback host:port that is forwarded.
+	Address string
+
+	cancel context.CancelFunc
+	done   chan struct{}
+}
+
+// Done returns a channel that is closed when kubectl has exited.
+func (t *Tunnel) Done() <-chan struct{} { return t.done }
+
+// Close stops kubectl and waits for it to exit.
+func (t *Tunnel) Close() {
+	t.cancel()
+	<-t.done
+}
+
+// forwardTimeout limits the start of a port-forward, which hangs if the pod's
+// node is unreachable.
+const forwardTimeout = 20 * time.Second
+
+// Forward forwards a free loopback port to a port of target, such as pod/NAME
+// or deployment/NAME, until the tunnel is closed or ctx is canceled.
+func (c Command) Forward(ctx context.Context, namespace, target string, port int) (*Tunnel, error) {
+	args := []string{"port-forward", "-n", namespace, "--address", "127.0.0.1", target, fmt.Sprintf(":%d", port)}
+	ctx, cancel := context.WithCancel(ctx)
+	t := &Tunnel{cancel: cancel, done: make(chan struct{})}
+	listening := make(chan string, 1)
+	var err error
+	go func() {
+		defer close(t.done)
+		defer cancel()
+		err = c.Stream(ctx, func(line string) { // Forwarding from 127.0.0.1:40123 -> 15008
+			if rest, ok := strings.CutPrefix(line, "Forwarding from "); ok && len(listening) == 0 {
+				address, _, _ := strings.Cut(rest, " ")
+				listening <- address
+			}
+		}, args...)
+	}()
+	select {
+	case t.Address = <-listening:
+		return t, nil
+	case <-t.done:
+		return nil, err
+	case <-time.After(forwardTimeout):
+		t.Close()
+		return nil, fmt.Errorf("%s: timed out after %v", c.Line(args...), forwardTimeout)
+	}
+}

@@ -1,0 +1,93 @@
+package replicas
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+)
+
+// AdminPort is the port of a waypoint's admin endpoints.
+const AdminPort = 15000
+
+// requestTimeout limits a request to the admin port, so that one unresponsive
+// replica delays the others' figures only briefly.
+const requestTimeout = 5 * time.Second
+
+// A StatusError is a response from the admin port with a status other than 200.
+type StatusError struct {
+	Code int
+	Body string
+}
+
+func (e *StatusError) Error() string {
+	line, _, _ := strings.Cut(strings.TrimSpace(e.Body), "\n")
+	return fmt.Sprintf("the waypoint returned %d %s: %s", e.Code, http.StatusText(e.Code), line)
+}
+
+// IsNotFound reports whether err is a 404 response. Envoy responds with 404 to
+// the admin endpoints that only gowaypoint has.
+func IsNotFound(err error) bool {
+	var status *StatusError
+	return errors.As(err, &status) && status.Code == http.StatusNotFound
+}
+
+func open(ctx context.Context, url string) (io.ReadCloser, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, http.NoBody)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	if resp.StatusCode != http.StatusOK {
+		body, _ := io.ReadAll(io.LimitReader(resp.Body, 4096)) // The status is enough without it.
+		_ = resp.Body.Close()
+		return nil, &StatusError{resp.StatusCode, string(body)}
+	}
+	return resp.Body, nil
+}
+
+// Fetch returns the response body of an admin endpoint.
+func Fetch(ctx context.Context, url string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	body, err := open(ctx, url)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = body.Close() }()
+	return io.ReadAll(body)
+}
+
+// ReadTap calls emit for each line of the /tap stream at url, including the
+// empty first line and the heartbeats. It returns when the stream ends or emit
+// fails. The error is never nil.
+func ReadTap(ctx context.Context, url string, emit func(*admin.TapLine) error) error {
+	body, err := open(ctx, url)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = body.Close() }()
+	lines := bufio.NewScanner(body)
+	lines.Buffer(nil, 1<<20) // A line has several fields of up to 512 bytes.
+	for lines.Scan() {
+		var line admin.TapLine
+		if err := json.Unmarshal(lines.Bytes(), &line); err != nil {
+			return fmt.Errorf("%s: %w", url, err)
+		}
+		if err := emit(&line); err != nil {
+			return err
+		}
+	}
+	return cmp.Or(lines.Err(), io.ErrUnexpectedEOF)
+}

@@ -1,0 +1,100 @@
+package replicas
+
+import (
+	"context"
+	"errors"
+	"net/url"
+	"sync"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+)
+
+// tapEvent is a line of one replica's stream, or the error that ended it.
+type tapEvent struct {
+	from *replica
+	line *admin.TapLine
+	err  error
+}
+
+// Tap merges the /tap streams of all current and future replicas. It calls emit
+// for each line, and report whenever the number of covered replicas changes.
+// Both are called from the calling goroutine. Tap returns nil when ctx is
+// canceled, and an error if emit fails or no replica accepts the stream.
+func (s *Set) Tap(ctx context.Context, filter url.Values, emit func(*admin.TapLine) error,
+	report func(*admin.Coverage),
+) error {
+	var streams sync.WaitGroup
+	defer streams.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	events := make(chan tapEvent)
+	active := map[*replica]bool{}
+	results := map[*replica]error{}
+	var reported *admin.Coverage
+	for refresh, changed := true, (<-chan struct{})(nil); ; {
+		if refresh {
+			s.mu.Lock()
+			for _, r := range s.replicas {
+				if r.tunnel != nil && !active[r] {
+					active[r] = true
+					streams.Go(func() { s.streamTap(ctx, r, filter, events) })
+				}
+			}
+			coverage := s.coverage(results)
+			changed = s.changed
+			s.mu.Unlock()
+			switch {
+			case reported == nil && len(results) < len(active): // Some streams are still opening.
+			case reported == nil && coverage.Covered == 0:
+				return errors.New("cannot tap any replica: " + coverage.String())
+			case reported == nil || reported.Covered != coverage.Covered || reported.Total != coverage.Total:
+				reported = coverage
+				report(coverage)
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+			refresh = true
+		case e := <-events:
+			previous, known := results[e.from]
+			results[e.from], refresh = e.err, !known || previous != nil || e.err != nil
+			if e.line != nil {
+				if err := emit(e.line); err != nil {
+					return err
+				}
+			}
+		}
+	}
+}
+
+// streamTap sends a replica's requests to events. It reopens a broken stream
+// until the replica is gone or ctx is canceled.
+func (s *Set) streamTap(ctx context.Context, r *replica, filter url.Values, events chan<- tapEvent) {
+	send := func(e tapEvent) error {
+		select {
+		case events <- e:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	for {
+		s.mu.Lock()
+		tunnel, removed := r.tunnel, r.removed
+		s.mu.Unlock()
+		err := errors.New("the connection was lost")
+		if tunnel != nil {
+			err = ReadTap(ctx, "http://"+tunnel.Address+"/tap?"+filter.Encode(), func(line *admin.TapLine) error {
+				line.Pod = r.name
+				return send(tapEvent{from: r, line: line})
+			})
+		}
+		if send(tapEvent{from: r, err: err}) != nil || removed || !sleep(ctx, time.Second) {
+			return
+		}
+	}
+}

@@ -1,0 +1,112 @@
+package rollout
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+)
+
+const healthyShop = `
+{"kind":"Namespace","metadata":{"name":"shop","labels":{"istio.io/dataplane-mode":"ambient","istio.io/use-waypoint":"waypoint"}}}
+{"kind":"Gateway","metadata":{"name":"waypoint","namespace":"shop","labels":{}},"spec":{"gatewayClassName":"istio-waypoint"}}
+{"kind":"Service","metadata":{"name":"waypoint","namespace":"shop","labels":{"gateway.istio.io/managed":"istio.io-mesh-controller"}}}
+{"kind":"Service","metadata":{"name":"alias","namespace":"shop"},"spec":{"type":"ExternalName"}}
+{"kind":"Service","metadata":{"name":"cart","namespace":"shop"},"spec":{"selector":{"app":"cart"}},"status":{"conditions":[{"type":"istio.io/WaypointBound","status":"True","message":"Successfully attached to waypoint shop/waypoint"}]}}
+{"kind":"Pod","metadata":{"name":"cart-0","namespace":"shop","labels":{"app":"cart"},"annotations":{"ambient.istio.io/redirection":"enabled"}},"status":{"phase":"Running"}}
+`
+
+// problemsIn returns the checks that did not pass, as "name=result" words.
+func problemsIn(t *testing.T, r *Report) string {
+	t.Helper()
+	var words []string
+	for _, c := range r.Checks {
+		if c.Result != Passed {
+			words = append(words, fmt.Sprint(c.Name, "=", c.Result))
+			if c.Hint == "" {
+				t.Errorf("check %q has no hint", c.Message)
+			}
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+func TestStatusOfTraffic(t *testing.T) {
+	for _, c := range []struct{ name, from, to, want string }{
+		{"healthy", "", "", ""},
+		{"namespace left the mesh", `"istio.io/dataplane-mode":"ambient",`, "", "enrollment=failed"},
+		{"pod opted out", `"labels":{"app":"cart"`, `"labels":{"istio.io/dataplane-mode":"none","app":"cart"`, "enrollment=failed"},
+		{"istio-cni is missing", `"enabled"`, `""`, "enrollment=failed"},
+		{"not labeled", `,"istio.io/use-waypoint":"waypoint"`, "", "binding=failed"},
+		{"binding rejected", `"status":"True"`, `"status":"False"`, "binding=failed"},
+		{"bound elsewhere", "shop/waypoint", "shop/waypoint-2", "binding=failed"},
+		{"waypoint for pods", `"labels":{}`, `"labels":{"istio.io/waypoint-for":"workload"}`, ""},
+		{
+			"client outside the mesh", "\n", `{"kind":"Pod","metadata":{"name":"client"},"status":{"phase":"Running"}}` + "\n",
+			"enrollment=warning",
+		},
+	} {
+		r := &Report{Namespace: "shop", Gateway: "waypoint", OK: true}
+		r.checkTraffic(found(t, strings.Replace(healthyShop, c.from, c.to, 1)))
+		if got := problemsIn(t, r); got != c.want || r.OK == strings.Contains(c.want, "failed") {
+			t.Errorf("%s: got %q and OK %v, want %q\n%+v", c.name, got, r.OK, c.want, r.Checks)
+		}
+	}
+}
+
+func TestStatusOfImages(t *testing.T) {
+	for _, c := range []struct {
+		name, annotation string
+		workload         *workload
+		want             string
+	}{
+		{"healthy", "a/new", workloadOf(t, "a/new", "a/new", readyStatus), ""},
+		{"ignored annotation", "new", workloadOf(t, "a/old", "a/old", readyStatus), "image=failed"},
+		{"failed upgrade", "a/new", workloadOf(t, "a/new", "a/old", readyStatus, "a/new", noImageStatus), "pod=failed image=failed"},
+		{"no Deployment", "a/new", &workload{}, "replicas=failed"},
+	} {
+		r, gateway := &Report{}, &object{}
+		gateway.Metadata.Annotations = map[string]string{proxyImage: c.annotation}
+		r.checkWorkload(gateway, c.workload)
+		if got := problemsIn(t, r); got != c.want {
+			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
+		}
+	}
+}
+
+// One unhealthy replica fails the status, although the other one is healthy.
+func TestStatusOfReplicas(t *testing.T) {
+	certs := func(validFor time.Duration) string {
+		return fmt.Sprintf(`{"certificates":[{"cert_chain":[{"expiration_time":%q}]}]}`,
+			time.Now().Add(validFor).Format(time.RFC3339))
+	}
+	healthy := map[string]string{
+		"server_info": `{"version":"0/0.1.0/Clean/RELEASE/go1.27"}`, "top": `{"control":{"connected":true}}`,
+		"certs": certs(time.Hour), "stats/prometheus": `istio_requests_total{a="b"} 3`,
+	}
+	for _, c := range []struct{ path, body, want string }{
+		{"", "", ""},
+		{"top", `{"control":{"connected":false}}`, "istiod=failed"},
+		{"top", `{"control":{"connected":true},"problems":[{"kind":"config_behind"}]}`, "configuration=failed"},
+		{"top", `{"control":{"connected":true},"problems":[{"kind":"config_not_exactly"}]}`, "configuration=warning"},
+		{"top", "not JSON", "proxy=failed"},
+		{"certs", certs(-time.Hour), "certificate=failed"},
+		{"certs", "{}", "certificate=failed"},
+		{"server_info", `{"version":"abc/1.36.0/Clean/RELEASE/BoringSSL"}`, "proxy=warning"},
+	} {
+		proxies := []*proxy{{pod: "a", ready: true}, {pod: "b", ready: true}}
+		for i, p := range proxies {
+			p.err = p.read(func(path string) ([]byte, error) {
+				if path, _, _ = strings.Cut(path, "?"); i == 1 && path == c.path {
+					return []byte(c.body), nil
+				}
+				return []byte(healthy[path]), nil
+			})
+		}
+		r := &Report{}
+		r.checkProxies(proxies)
+		if got := problemsIn(t, r); got != c.want {
+			t.Errorf("/%s is %s: got %q, want %q", c.path, c.body, got, c.want)
+		}
+	}
+}

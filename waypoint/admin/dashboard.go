@@ -1,0 +1,110 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+)
+
+// Replicas provides the data of all pods of a waypoint to a [Dashboard]. Its
+// methods are called concurrently.
+type Replicas interface {
+	// Name returns the waypoint's name.
+	Name() string
+	// Top returns the merged /top response.
+	Top(ctx context.Context) *Top
+	// Get returns each pod's response to a GET request, by pod name.
+	Get(ctx context.Context, path string) (map[string][]byte, error)
+	// Tap calls emit for each line of every pod's /tap stream, and report when
+	// the coverage changes, until ctx is canceled.
+	Tap(ctx context.Context, filter url.Values, emit func(*TapLine) error, report func(*Coverage)) error
+}
+
+// Coverage describes which of a waypoint's replicas a merged result includes.
+type Coverage struct {
+	Covered int              `json:"covered"`
+	Total   int              `json:"total"`
+	Missing []MissingReplica `json:"missing,omitempty"`
+	// Error is set if the list of pods, and so Total, may be out of date.
+	Error string `json:"error,omitempty"`
+}
+
+// MissingReplica is a pod that a merged result does not include.
+type MissingReplica struct {
+	Pod    string `json:"pod"`
+	Reason string `json:"reason"`
+}
+
+// String returns a summary, followed by one line for each missing replica.
+func (c *Coverage) String() string {
+	lines := []string{fmt.Sprintf("%d of %d replicas", c.Covered, c.Total)}
+	for _, m := range c.Missing {
+		lines = append(lines, "pod "+m.Pod+" is not included: "+m.Reason)
+	}
+	if c.Error != "" {
+		lines = append(lines, c.Error)
+	}
+	return strings.Join(lines, "\n")
+}
+
+// Dashboard returns a handler that serves the admin UI with the merged data of
+// all replicas. It serves only the read-only endpoints that the UI uses. Like
+// the admin port, it rejects requests from other hosts and other sites.
+func Dashboard(replicas Replicas) http.Handler {
+	d := dashboard{replicas}
+	pages := []page{
+		{"/census", "report of unsupported configuration (?format=json)", false, d.census},
+		{"/certs", "certificates of all replicas", false, d.certs},
+		{"/services", "services with their endpoints, policies and routes (?host= selects one)", false, d.services},
+		{"/stats/prometheus", "metrics of all replicas, with a replica label (?filter=)", false, d.metrics},
+		{"/tap", "live stream of completed requests as JSON lines", false, d.tap},
+		{"/top", "request totals by route and decisions by policy", false, d.top},
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /{$}", func(w http.ResponseWriter, _ *http.Request) {
+		writeIndex(w, replicas.Name(), "", pages)
+	})
+	for _, name := range parts {
+		mux.Handle("GET /"+name, asset(name))
+	}
+	for _, p := range pages {
+		mux.Handle("GET "+p.path, p.serve)
+	}
+	return localOnly(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Cache-Control", "no-cache, max-age=0")
+		w.Header().Set("X-Content-Type-Options", "nosniff")
+		if r.Method != http.MethodGet && r.Method != http.MethodHead {
+			w.Header().Set("Allow", "GET, HEAD")
+			http.Error(w, "The dashboard is read-only", http.StatusMethodNotAllowed)
+			return
+		}
+		mux.ServeHTTP(w, r)
+	}))
+}
+
+type dashboard struct{ replicas Replicas }
+
+func (d dashboard) top(w http.ResponseWriter, r *http.Request) {
+	answerJSON(w, d.replicas.Top(r.Context()))
+}
+
+func (d dashboard) tap(w http.ResponseWriter, r *http.Request) {
+	filter := tapFilter(r.URL.Query())
+	if err := filter.Check(); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	w.Header().Set("Content-Type", "application/x-ndjson")
+	out, controller, started := json.NewEncoder(w), http.NewResponseController(w), false
+	err := d.replicas.Tap(r.Context(), r.URL.Query(), func(line *TapLine) error {
+		started = true
+		return errors.Join(out.Encode(line), controller.Flush())
+	}, func(*Coverage) {})
+	if err != nil && !started {
+		http.Error(w, err.Error(), http.StatusBadGateway)
+	}
+}
