@@ -24,8 +24,10 @@ import (
 // istiod ignores a proxyImage annotation without one.
 const (
 	WaypointImage = "gowaypoint.lab/waypoint:test"
-	HelloV1Image  = "gowaypoint.lab/helloworld:v1"
-	HelloV2Image  = "gowaypoint.lab/helloworld:v2"
+	// SlowWaypointImage is the same binary in an image that takes seconds to pull.
+	SlowWaypointImage = "gowaypoint.lab/waypoint:slow"
+	HelloV1Image      = "gowaypoint.lab/helloworld:v1"
+	HelloV2Image      = "gowaypoint.lab/helloworld:v2"
 )
 
 // Options of a lab; none are needed for the scenarios of this package.
@@ -201,7 +203,11 @@ func images() map[string]runner.Image {
 		"curlimages/curl:8.17.0":      hello(""),
 		"gowaypoint/waypoint:0.1.0": {
 			Files:      map[string]string{agent: filepath.Join(programs, "waypoint")},
-			Entrypoint: []string{agent},
+			Entrypoint: []string{agent}, PullTime: 2 * time.Second, // The guide must wait for the pod.
+		},
+		SlowWaypointImage: {
+			Files:      map[string]string{agent: filepath.Join(programs, "waypoint")},
+			Entrypoint: []string{agent}, PullTime: 3 * time.Second,
 		},
 		WaypointImage: {
 			Files:      map[string]string{agent: filepath.Join(programs, "waypoint")},

@@ -70,6 +70,7 @@ func TestWaypoint(t *testing.T) {
 		{"the access logs tell of no error", s.answersNoErrors},
 		{"a service account gets a waypoint of its own", s.givesAnAccountItsOwn},
 		{"no order of commands lets a forbidden request through", s.opensNoDoor},
+		{"the commands operate a waypoint whose pods start slowly or fail", s.operatesWaypoint},
 		{"the API server takes what the chart makes", s.takesTheChart},
 		{"docs/getting-started/kubernetes.md does what it says", s.followsThePage},
 		{"a service spans two networks", s.spansNetworks},

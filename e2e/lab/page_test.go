@@ -27,14 +27,14 @@ var notHere = map[string]string{
 	"istioctl dashboard":                             "it opens a browser, and does not end",
 	"helm install":                                   "Helm is not here; the step about the chart has its engine",
 	"helm upgrade":                                   "see helm install",
-	"kubectl -n shop wait":                           "it follows helm install",
-	"kubectl label namespace shop":                   "it follows helm install",
+	"kubectl -n shop rollout status":                 "it follows helm install",
 	"kubectl annotate gateway waypoint -n shop sidecar.istio.io/proxyImage=registry.example/": "nobody has that registry; docs/getting-started/kubernetes.md has the same with an image that is here",
-	"kubectl exec deploy/waypoint -- pilot-agent t":                                           "top and tap run until interrupted; cmd/waypoint tests them",
+	"waypoint tap ":                         "it runs until interrupted; operatesWaypoint tests it",
+	"waypoint dashboard ":                   "it runs until interrupted; operatesWaypoint tests it",
 	"kubectl port-forward":                  "it does not end",
 	"kubectl logs deploy/waypoint | grep f": "nothing has failed; telemetry/failures compares the page with what is logged",
 	"waypoint apply ":                       "the step about service accounts does this, and the three that belong to it, with an image that is here",
-	"waypoint status ":                      "see waypoint apply",
+	"waypoint status cart-waypoint ":        "see waypoint apply",
 	"waypoint canary ":                      "see waypoint apply",
 	"waypoint delete ":                      "see waypoint apply",
 	"waypoint conformance ":                 "the step about it does this, and says where istiod is, which is no pod here",
@@ -46,7 +46,7 @@ var verdicts = map[string]string{"waypoint preflight": "exit status 1", "waypoin
 var (
 	pageManifest = regexp.MustCompile("(?ms)^```yaml[^\n]*\n(apiVersion: .*?)^```$")
 	pageFile     = regexp.MustCompile("(?s)Save (?:this|it) as `([^`]+)`:\n\n```yaml\n(.*?)```")
-	pageCommand  = regexp.MustCompile(`^(?:\$ )?((?:helm|istioctl|kind|kubectl|make image|waypoint (?:apply|canary|conformance|delete|status)) .*|make image)$`)
+	pageCommand  = regexp.MustCompile(`^(?:\$ )?((?:helm|istioctl|kind|kubectl|make image|waypoint (?:apply|canary|conformance|dashboard|delete|status|tap|top)|until kubectl) .*|make image)$`)
 	pageRequest  = regexp.MustCompile(`^kubectl exec -n shop deploy/client -- curl -s -w ' %\{http_code}'(?: -X ([A-Z]+))? http://cart(/\S*)$`)
 )
 
@@ -131,13 +131,21 @@ func (s *scenario) follows(ctx context.Context, t *testing.T, dir, command, want
 		t.Logf("NOT RUN: %s\n\t%s", command, why)
 		return 0
 	}
+	if strings.HasPrefix(command, "waypoint top ") && !strings.Contains(command, "--once") {
+		command += " --once --interval 100ms"
+	}
 	has := strings.Contains
 	if pageRequest.MatchString(command) {
 		has = strings.HasSuffix // the status; the body may have any number
 	}
 	var out string
-	// A policy takes a moment to reach the waypoint, and a pod to start.
-	err := poll(ctx, 30*time.Second, func() (err error) {
+	// A reader pastes the commands without pauses, so each gets one attempt.
+	// Only the log is written asynchronously.
+	var patience time.Duration
+	if strings.HasPrefix(command, "kubectl logs") {
+		patience = 10 * time.Second
+	}
+	err := poll(ctx, patience, func() (err error) {
 		out, err = s.typed(ctx, dir, command)
 		for beginning, verdict := range verdicts {
 			if err != nil && strings.Contains(command, beginning) && err.Error() == verdict {

@@ -309,7 +309,7 @@ func (s *scenario) givesAnAccountItsOwn(ctx context.Context, t *testing.T) {
 	out := run("status helloworld-v1-waypoint")
 	for _, want := range []string{
 		"policy no-delete applies to gateway helloworld-v1-waypoint", "the Gateway is programmed by istiod", "ready pods: 1",
-		"Service helloworld uses the waypoint", "requests handled by one waypoint pod",
+		"Service helloworld uses the waypoint", "handled by the current pods",
 	} {
 		if !strings.Contains(out, want) {
 			t.Errorf("it does not say %q:\n%s", want, out)

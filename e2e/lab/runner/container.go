@@ -26,13 +26,14 @@ type container struct {
 	pod  *pod
 	spec *corev1.Container
 
-	process  *process
-	since    time.Time // of the process or, without one, of its end
-	started  bool      // the startup probe has succeeded
-	ready    bool
-	restarts int32
-	last     *corev1.ContainerStateTerminated
-	failure  string // why it could not be started
+	process     *process
+	since       time.Time // of the process or, without one, of its end
+	started     bool      // the startup probe has succeeded
+	ready       bool
+	restarts    int32
+	last        *corev1.ContainerStateTerminated
+	failure     string                        // why it could not be started
+	pullFailure *corev1.ContainerStateWaiting // set if the image cannot be pulled
 }
 
 func (c *container) root() string { return filepath.Join(c.pod.dir, "roots", c.spec.Name) }
@@ -40,6 +41,9 @@ func (c *container) root() string { return filepath.Join(c.pod.dir, "roots", c.s
 // supervise runs the container, again and again as the pod's restart policy
 // says, until the pod is to stop.
 func (c *container) supervise(ctx context.Context) {
+	if !c.pull(ctx) {
+		return
+	}
 	for backoff := firstBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		code, err := c.runOnce(ctx)
 		if err != nil {
@@ -65,6 +69,38 @@ func (c *container) supervise(ctx context.Context) {
 		c.restarts++
 		c.pod.mu.Unlock()
 	}
+}
+
+// pull simulates the image pull, and reports whether the container may start.
+// It takes the image's PullTime. For an unknown image, it reports ErrImagePull
+// and then ImagePullBackOff until the pod is deleted, as a kubelet does.
+func (c *container) pull(ctx context.Context) bool {
+	wait := func(done <-chan time.Time) bool {
+		select {
+		case <-ctx.Done():
+			return false
+		case <-c.pod.stopped:
+			return false
+		case <-done:
+			return true
+		}
+	}
+	image, err := c.pod.r.image(c.spec.Image)
+	if err == nil {
+		return wait(time.After(image.PullTime))
+	}
+	fail := func(reason, message string) {
+		c.pod.mu.Lock()
+		c.pullFailure = &corev1.ContainerStateWaiting{Reason: reason, Message: message}
+		c.pod.mu.Unlock()
+		c.pod.notify()
+	}
+	fail("ErrImagePull", err.Error())
+	if wait(time.After(firstBackoff)) {
+		fail("ImagePullBackOff", fmt.Sprintf("Back-off pulling image %q: %v", c.spec.Image, err))
+		wait(nil)
+	}
+	return false
 }
 
 // runOnce starts the container's process and returns when it has ended, by

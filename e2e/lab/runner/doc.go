@@ -10,7 +10,9 @@
 // kubelet's HTTPS API is served as well: logs, exec and port-forward, which is
 // all that istioctl and kubectl need to look into a pod.
 //
-// An image is a table entry: see [Image]. Nothing is ever downloaded.
+// An image is a table entry: see [Image]. Nothing is ever downloaded. An entry
+// can make its pods start slowly, and a pod whose image has no entry goes into
+// ImagePullBackOff.
 //
 // What it does not know it refuses: a pod with a volume, field reference or
 // probe that is not implemented stays Pending, and its status says why. There

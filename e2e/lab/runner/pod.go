@@ -171,9 +171,6 @@ func (p *pod) setUp(ctx context.Context, source *volumeSource) error {
 		return errors.New("init containers and hostNetwork are not known to the pod runner")
 	}
 	for _, c := range p.containers {
-		if _, err := p.r.image(c.spec.Image); err != nil {
-			return err
-		}
 		if c.spec.Lifecycle != nil {
 			return errors.New("lifecycle hooks are not known to the pod runner")
 		}

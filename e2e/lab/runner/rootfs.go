@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 
@@ -19,6 +20,8 @@ type Image struct {
 	// env come on top. The first word of the entrypoint is an absolute path.
 	Entrypoint []string
 	Env        []string
+	// PullTime is how long each pod stays in ContainerCreating before it starts.
+	PullTime time.Duration
 }
 
 // defaultPath is what images usually set.

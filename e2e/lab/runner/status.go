@@ -154,6 +154,8 @@ func (c *container) status(object *corev1.Pod) corev1.ContainerStatus {
 		s.State.Running = &corev1.ContainerStateRunning{StartedAt: object.CreationTimestamp}
 	case c.process != nil:
 		s.State.Running = &corev1.ContainerStateRunning{StartedAt: metav1.NewTime(c.since)}
+	case c.pullFailure != nil:
+		s.State.Waiting = c.pullFailure
 	case c.failure != "":
 		s.State.Waiting = &corev1.ContainerStateWaiting{Reason: "RunContainerError", Message: c.failure}
 	case c.last == nil:
