@@ -151,7 +151,7 @@ func (o *operator) observesAllReplicas(ctx context.Context, t *testing.T) {
 		stopTap()
 		stopDashboard()
 		eventually(t, 10*time.Second, func() error { // The lab has its own process namespace.
-			_, err := o.Shell(ctx, `! grep -qsa 'port-forwar[d]\|watch-onl[y]' /proc/[0-9]*/cmdline`)
+			_, err := o.Shell(ctx, `! grep -qsa 'port-forwar[d]\|watch-event[s]' /proc/[0-9]*/cmdline`)
 			return err
 		})
 	}()

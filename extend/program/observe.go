@@ -44,7 +44,8 @@ func (f *observeFlags) registerWithAdmin(c *cobra.Command) {
 // adminURL returns the base URL of the admin port to read, or "" if the command
 // line selects a waypoint in a cluster.
 func (f *observeFlags) adminURL(c *cobra.Command, args []string) (string, error) {
-	if len(args) > 0 || slices.ContainsFunc([]string{"namespace", "context", "kubeconfig", "kubectl"}, c.Flags().Changed) {
+	selectors := []string{"namespace", "context", "kubeconfig", "kubectl"}
+	if len(args) > 0 || slices.ContainsFunc(selectors, c.Flags().Changed) {
 		if c.Flags().Changed("admin") {
 			return "", usageError{errors.New("--admin cannot be combined with GATEWAY, --namespace or kubectl flags")}
 		}

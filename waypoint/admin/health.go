@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"net/http"
+	"strings"
 	"time"
 )
 
@@ -20,13 +21,18 @@ func (s *Server) healthHandler() http.Handler {
 
 const readyPath = "/healthz/ready"
 
-// healthz is the readiness probe: 200 without a body, or 503 with the reason, which is logged as well; once per
-// reason, since a starting pod is probed every second.
-func (s *Server) healthz(w http.ResponseWriter, _ *http.Request) {
+// healthz serves the readiness probe: 200 without a body, or 503 with the reason.
+// Each reason is logged once, because a starting pod is probed every second.
+func (s *Server) healthz(w http.ResponseWriter, r *http.Request) {
 	level, line := slog.LevelInfo, "Envoy proxy is ready"
 	if err := s.ready(); err != nil {
 		level, line = slog.LevelWarn, "Envoy proxy is NOT ready: "+err.Error()
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	} else if strings.HasPrefix(r.UserAgent(), "kube-probe/") {
+		// Traffic begins after this probe, possibly before a running "waypoint top"
+		// has connected to the new pod. Count routes for its usual 30 seconds, so
+		// that top misses no request during a rollout.
+		s.firstProbe.Do(func() { s.src.Registry().Routes.Snapshot() })
 	}
 	if s.probed.Swap(line) != line {
 		s.log.Log(context.Background(), level, line)

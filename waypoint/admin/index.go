@@ -59,7 +59,8 @@ func writeIndex(w http.ResponseWriter, name, state string, endpoints []page) {
 		pages.WriteString(`<tr><td class="text">` + way + `</td><td class="text">` + html.EscapeString(p.help) + "</td></tr>\n")
 	}
 	w.Header().Set("Content-Security-Policy", policy)
-	filled := strings.NewReplacer("{name}", html.EscapeString(name), "{state}", html.EscapeString(state), "{pages}", pages.String())
+	filled := strings.NewReplacer("{name}", html.EscapeString(name), "{state}", html.EscapeString(state),
+		"{pages}", pages.String())
 	say(w, http.StatusOK, htmlText, filled.Replace(indexHTML))
 }
 

@@ -37,6 +37,18 @@ func TestHealthPort(t *testing.T) {
 	}
 }
 
+func TestKubeletProbeStartsRouteCounts(t *testing.T) {
+	w := newWorld(t)
+	w.do(http.MethodGet, w.server.HealthAddr(), "/healthz/ready")
+	if w.server.src.Registry().Routes.On() {
+		t.Error("routes are counted before the kubelet's first probe")
+	}
+	w.ask(http.MethodGet, w.server.HealthAddr(), "/healthz/ready", http.Header{"User-Agent": {"kube-probe/1.34"}})
+	if !w.server.src.Registry().Routes.On() {
+		t.Error("routes are not counted after the kubelet's first probe")
+	}
+}
+
 func TestStatusPort(t *testing.T) {
 	w := newWorld(t)
 	status := w.server.StatusAddr()

@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -36,6 +37,8 @@ type Server struct {
 	// probed is what the log has said last of a readiness probe, and startup how long it took to be ready; nil: it has not been yet.
 	probed  atomic.Value
 	startup atomic.Pointer[time.Duration]
+	// firstProbe runs at the kubelet's first successful probe.
+	firstProbe sync.Once
 
 	admin, status, health, prometheus port
 }

@@ -34,7 +34,9 @@ func (c Command) Stream(ctx context.Context, line func(string), args ...string) 
 	}
 	// If kubectl is a wrapper script, its child may keep the pipe open.
 	defer context.AfterFunc(ctx, func() { _ = out.Close() })()
-	for lines := bufio.NewScanner(out); lines.Scan(); {
+	lines := bufio.NewScanner(out)
+	lines.Buffer(nil, 4<<20) // A line may hold a whole Kubernetes object.
+	for lines.Scan() {
 		line(lines.Text())
 	}
 	if err = cmd.Wait(); err == nil {

@@ -16,9 +16,6 @@ import (
 )
 
 const (
-	// relistInterval is how often pods are listed when the watch reports no
-	// change, or when the user may not watch pods.
-	relistInterval = 2 * time.Second
 	// A new pod opens its admin port within moments and receives traffic soon
 	// after, so the first retries are quick.
 	minRetry, maxRetry = 100 * time.Millisecond, 5 * time.Second
@@ -70,7 +67,7 @@ func Follow(ctx context.Context, k kubectl.Command, namespace, gateway string) (
 		replicas: map[string]*replica{}, totals: newTotals(), changed: make(chan struct{}),
 	}
 	s.update(ctx, pods)
-	s.workers.Go(func() { s.track(ctx) })
+	s.workers.Go(func() { s.track(ctx, pods) })
 	if err := s.awaitFirstAttempts(ctx); err != nil {
 		s.Close()
 		return nil, err
@@ -153,39 +150,6 @@ func (s *Set) Name() string { return s.gateway + "." + s.namespace }
 func (s *Set) Close() {
 	s.cancel()
 	s.workers.Wait()
-}
-
-// track lists the pods whenever they may have changed.
-func (s *Set) track(ctx context.Context) {
-	events := make(chan struct{}, 1)
-	s.workers.Go(func() {
-		for {
-			err := s.kubectl.Stream(ctx, func(string) {
-				select {
-				case events <- struct{}{}:
-				default:
-				}
-			}, "get", "pods", "-n", s.namespace, "-l", GatewayLabel+"="+s.gateway, "--watch-only", "-o", "name")
-			if kubectl.IsForbidden(err) || !sleep(ctx, maxRetry) {
-				return
-			}
-		}
-	})
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-events:
-		case <-time.After(relistInterval):
-		}
-		pods, err := List(ctx, s.kubectl, s.namespace, s.gateway)
-		s.mu.Lock()
-		s.listErr = err
-		s.mu.Unlock()
-		if err == nil {
-			s.update(ctx, pods)
-		}
-	}
 }
 
 // update connects to new pods and disconnects from those that are gone.

@@ -40,22 +40,33 @@ func (h *handover) add(f *Found, s *object, to place, percent int) (*object, err
 	if err := json.Unmarshal(s.raw, &state); err != nil {
 		return nil, err
 	}
-	patch := func(phase *[]Step, labels, annotations fields) {
-		step := patched(s, fields{"metadata": fields{"labels": labels, "annotations": annotations}})
+	record := func(phase *[]Step, step Step) {
 		*phase, state = append(*phase, step), merge(state, step.change.patch)
+	}
+	prepare := func(waypoint place) {
+		labels := fields{useCanary: waypoint.name}
+		if _, set := s.Metadata.Labels[canaryNamespace]; set {
+			labels[canaryNamespace] = nil
+		}
+		record(&h.prepare, annotate(s, fields{canaryWeight: "0"}))
+		record(&h.prepare, relabel(s, labels))
 	}
 	weight := strconv.Itoa(percent)
 	switch {
 	case own == to && percent < 100:
-		patch(&h.prepare, fields{useCanary: rest.name, canaryNamespace: nil}, fields{canaryWeight: "0"})
-		patch(&h.shift, fields{useWaypoint: back(s), useCanary: to.name}, fields{canaryWeight: weight, before: nil})
+		prepare(rest)
+		// The waypoints swap roles, so the labels and the weight must change together.
+		record(&h.shift, patched(s, fields{"metadata": fields{
+			"labels":      fields{useWaypoint: back(s), useCanary: to.name},
+			"annotations": fields{canaryWeight: weight, before: nil},
+		}}))
 	case own == to, !shared && percent == 0:
 	default:
 		if !shared {
-			patch(&h.prepare, fields{useCanary: to.name, canaryNamespace: nil}, fields{canaryWeight: "0"})
+			prepare(to)
 		}
 		if percent%100 == 0 {
-			patch(&h.shift, fields{}, fields{canaryWeight: weight})
+			record(&h.shift, annotate(s, fields{canaryWeight: weight}))
 		}
 	}
 	raw, err := json.Marshal(state)

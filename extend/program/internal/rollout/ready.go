@@ -176,7 +176,9 @@ func (r *readiness) check(w *workload) progress {
 	case ready > 0 && (r.fallback || d == nil && r.image == nil):
 		return progress{done: true, text: fmt.Sprintf("ready pods: %d", ready)}
 	case d == nil && len(w.pods) == 0:
-		return progress{text: "it has no Deployment yet", hint: "Check istiod's log and the Gateway's istio.io/rev label."}
+		return progress{
+			text: "it has no Deployment yet", hint: "Check istiod's log and the Gateway's istio.io/rev label.",
+		}
 	case d == nil:
 	case r.image != nil && !d.uses(*r.image):
 		return progress{

@@ -212,7 +212,8 @@ func TestOnlyItsOwnLabels(t *testing.T) {
 	}
 	f.elsewhere = append(f.elsewhere, other)
 	steps, _, err := f.remove("own")
-	if got, want := changes(steps), `patch service near -n shop --type merge -p '{"metadata":{"annotations":{"istio.io/use-waypoint-canary-weight":"0"},"labels":{"istio.io/use-waypoint-canary":"waypoint","istio.io/use-waypoint-canary-namespace":null}}}'
+	if got, want := changes(steps), `annotate service near -n shop --overwrite istio.io/use-waypoint-canary-weight=0
+label service near -n shop --overwrite istio.io/use-waypoint-canary=waypoint
 patch service near -n shop --type merge -p '{"metadata":{"annotations":{"gowaypoint.io/waypoint-before":null,"istio.io/use-waypoint-canary-weight":"0"},"labels":{"istio.io/use-waypoint":null,"istio.io/use-waypoint-canary":"own"}}}'
 label service near -n shop --overwrite istio.io/use-waypoint-canary-
 annotate service near -n shop --overwrite istio.io/use-waypoint-canary-weight-

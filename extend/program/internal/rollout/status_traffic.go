@@ -113,7 +113,8 @@ func (f *Found) enrolled(p *object) bool {
 func (r *Report) checkEnrollment(f *Found, backends, clients []*object) {
 	hint := "Check the pods' " + dataplaneMode + " label, and that istio-cni and ztunnel run on their nodes."
 	if f.Namespace.Metadata.Labels[dataplaneMode] != "ambient" {
-		hint = "Enroll the namespace: kubectl label namespace " + r.Namespace + " --overwrite " + dataplaneMode + "=ambient"
+		hint = "Enroll the namespace: kubectl label namespace " + r.Namespace + " --overwrite " +
+			dataplaneMode + "=ambient"
 	}
 	var outside, bypassing []string
 	for _, p := range backends {

@@ -31,7 +31,9 @@ func (f *Found) traffic(s *object, to place, percent int) (steps, after []Step, 
 		return nil, nil, fmt.Errorf("%s has no current waypoint to handle the remaining traffic: use 0%% or 100%%", show(s))
 	case percent > 0:
 		steps = append(steps, annotate(s, fields{canaryWeight: strconv.Itoa(percent)})) // before the label, so that there is no moment with another share
-		labels[useCanary] = to.name
+		if labels[useCanary] = to.name; canary == to {
+			delete(labels, useCanary)
+		}
 		if _, there := s.Metadata.Labels[canaryNamespace]; there {
 			labels[canaryNamespace] = nil
 		}
