@@ -176,3 +176,16 @@ func TestTroubleOfTheWaypoint(t *testing.T) {
 		t.Errorf("scripts failed: %q", list)
 	}
 }
+
+// The page shows how many replicas "waypoint dashboard" covers.
+func TestReplicaCoverage(t *testing.T) {
+	address := withAnswers(t, startDemo(t), map[string]string{
+		"/top": `{"state": "LIVE", "replicas": {"covered": 2, "total": 3, "missing": [{"pod": "a", "reason": "starting"}]}}`,
+	})
+	ctx, mistakes := browser(t)
+	do(ctx, t, chromedp.Navigate(address))
+	shows(ctx, t, "#facts", "! 2 of 3 replicas")
+	if errs := mistakes(); len(errs) > 0 {
+		t.Errorf("script errors: %q", errs)
+	}
+}
