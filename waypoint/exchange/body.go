@@ -14,8 +14,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-// replayLimit is how much of a request's body is kept for another attempt. Larger requests are sent once. Envoy keeps up to
-// its connection buffer, 1 MiB; ours is what fits the memory bound with thousands of requests under way.
+// replayLimit is the size up to which a request body is always kept for another
+// attempt, and is sent without a goroutine if it has arrived. Larger bodies are
+// kept only as reserveForRetry allows.
 const replayLimit = 64 << 10
 
 // lateBody is how long a client may take to finish a request that has been answered already, before an HTTP/1.1 connection is
@@ -31,12 +32,14 @@ type requestBody struct {
 
 	// What is kept for another attempt is everything read so far, unless it was too much.
 	passage
-	none    bool // the request ended with its head
-	tooLong bool
-	pumped  bool // the pump was started
-	done    chan struct{}
-	refused bool        // there was no memory for what a filter wanted
-	copies  []*bodyCopy // of requests that are mirrored while the body is still coming
+	none     bool // the request ended with its head
+	tooLong  bool
+	pumped   bool        // the pump was started
+	whole    atomic.Bool // the pump has kept the whole body, but may still be sending it
+	done     chan struct{}
+	refused  bool        // there was no memory for what a filter wanted
+	answered atomic.Bool // the response has begun, so there will be no retry
+	copies   []*bodyCopy // of requests that are mirrored while the body is still coming
 
 	broken atomic.Pointer[filter.Reply] // the answer to a body that breaks the rules, of its protocol or of a filter; nil: it does not, so far
 
@@ -46,6 +49,10 @@ type requestBody struct {
 
 func (b *requestBody) release() {
 	b.passage.release(b.e.env.Budget)
+	if b.pumped {
+		b.whole.Store(false)
+		b.answered.Store(false)
+	}
 	b.none, b.tooLong, b.pumped, b.done, b.sink, b.refused = false, false, false, nil, nil, false
 	if b.broken.Load() != nil { // a store costs more than a look
 		b.broken.Store(nil)
@@ -54,7 +61,7 @@ func (b *requestBody) release() {
 
 // replayable tells whether the request can be sent again.
 func (b *requestBody) replayable() bool {
-	return b.none || !b.pumped && !b.complete || !b.pumping() && b.complete && !b.tooLong
+	return b.none || !b.pumped && !b.complete || !b.pumping() && b.complete && !b.tooLong || b.whole.Load()
 }
 
 // pumping tells whether the pump is at work.
@@ -73,6 +80,9 @@ func (b *requestBody) pumping() bool {
 // send sends what there is of the body to a new attempt.
 func (b *requestBody) send(up message.Stream) error {
 	e := b.e
+	if b.pumped {
+		<-b.done // The previous attempt was reset, which ends the pump's last write.
+	}
 	if !b.complete && !b.collect() || len(b.kept) > replayLimit {
 		// The head goes first: from here on the pump is the stream's writer.
 		err := up.Flush()
@@ -151,10 +161,11 @@ func (b *requestBody) sendAhead() (all bool) {
 	if b.complete {
 		b.e.complete(time.Since(b.e.rec.Start))
 	}
+	keep := len(b.kept) <= b.e.retryBufferLimit() && b.reserveForRetry(len(b.kept))
+	b.whole.Store(keep && b.complete)
 	b.write(message.Piece{Bytes: b.kept}, b.complete)
-	if len(b.kept) > replayLimit {
-		b.tooLong, b.kept = true, nil
-		b.unhold(b.e.env.Budget)
+	if !keep {
+		b.discard()
 	}
 	return b.complete
 }
@@ -190,15 +201,17 @@ func (b *requestBody) pump() {
 		}
 		p.Bytes = out
 		if n := len(out); n > 0 {
-			if keep && len(b.kept)+n <= replayLimit {
+			size := len(b.kept) + n
+			if keep = keep && size <= b.e.retryBufferLimit() && !b.answered.Load() && b.reserveForRetry(size); keep {
 				b.kept = append(b.kept, out...)
 			} else {
-				b.tooLong, keep, b.kept = true, false, b.kept[:0]
+				b.discard()
 			}
 		}
 		switch {
 		case b.complete:
 			e.complete(time.Since(e.rec.Start))
+			b.whole.Store(!b.tooLong)
 			b.write(p, true)
 			return
 		case err != nil: // the client gave up, or broke the rules in mid-body
@@ -228,7 +241,7 @@ func (b *requestBody) resetSink(code message.ResetCode) {
 // mayFit tells whether the body may be short enough to be kept. One that says that it is not is not collected in vain.
 func (b *requestBody) mayFit() bool {
 	n, err := strconv.ParseUint(b.e.req.Fields.Value(header.ContentLength), 10, 63)
-	return err != nil || n <= replayLimit
+	return err != nil || n <= uint64(b.e.retryBufferLimit()) //nolint:gosec // The limit is positive.
 }
 
 // next waits for a piece. A client that takes its time costs a small buffer meanwhile, or none if its side has blocks to give.

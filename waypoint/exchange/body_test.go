@@ -3,12 +3,15 @@ package exchange
 import (
 	"errors"
 	"io"
+	"strconv"
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
 // arrived is a client's stream of which all of the body has come.
@@ -128,6 +131,36 @@ func TestWhichBodiesCanBeSentAgain(t *testing.T) {
 		b := &requestBody{none: c.none, tooLong: c.tooLong, pumped: c.pump != nil, done: c.pump}
 		if b.complete = c.complete; b.replayable() != c.want {
 			t.Errorf("%s: %t", what, !c.want)
+		}
+	}
+}
+
+// With a retry policy, a body is kept up to the buffer limit, as far as the
+// budget allows, and is released when the response begins.
+func TestRetryBufferFollowsTheBufferLimit(t *testing.T) {
+	for _, c := range []struct {
+		size, bufferLimit int
+		budget            int64
+		want              bool
+	}{
+		{size: 1 << 20, budget: 64 << 20, want: true},
+		{size: 1<<20 + 1, budget: 64 << 20},
+		{size: 3 << 20, bufferLimit: 4 << 20, budget: 64 << 20, want: true},
+		{size: 1 << 20, budget: 2 << 20},
+	} {
+		e := withBody(strings.Repeat("x", c.size))
+		e.env.Budget, e.x.Conn = h2.NewBudget(c.budget), &filter.Conn{BufferLimit: c.bufferLimit}
+		e.retry.begin(&route.Retry{On: route.Retry5xx, Max: 1}, &e.req.Fields)
+		first, _ := sent(t, e)
+		if got := e.body.replayable(); got != c.want {
+			t.Errorf("%+v: replayable = %t", c, got)
+		} else if got {
+			if second, _ := sent(t, e); second != "(flush)x*"+strconv.Itoa(c.size)+"(end)" {
+				t.Errorf("%+v: the retry sent %s after %s", c, second, first)
+			}
+		}
+		if e.body.endRetries(); e.env.Budget.Held() != 0 {
+			t.Errorf("%+v: %d bytes are still held", c, e.env.Budget.Held())
 		}
 	}
 }

@@ -2,6 +2,7 @@ package exchange
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"sync"
 	"sync/atomic"
@@ -55,9 +56,16 @@ func (p *passage) take(from filter.Source, came func(), budget *h2.Budget) *take
 }
 
 // Read implements [filter.Source].
-func (t *taken) Read(p []byte) (int, error) {
+func (t *taken) Read(p []byte) (_ int, failure error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	defer func() {
+		// Earlier filters run here, on a goroutine of the filter that took the body.
+		if v := recover(); v != nil {
+			t.failed = fmt.Errorf("filter panicked while processing the body: %v", v)
+			failure = t.failed
+		}
+	}()
 	p = p[:min(len(p), copySize)]
 	for {
 		switch {

@@ -149,4 +149,10 @@ func (e *exchange) Hold(n int) bool {
 	return true
 }
 
+func (e *exchange) Reserve() *filter.Reservation {
+	r := filter.NewReservation(e.env.Budget)
+	e.OnEnd(r.Close)
+	return r
+}
+
 func (e *exchange) Trace(question *message.Head) { e.span.Inject((*carrier)(question)) }

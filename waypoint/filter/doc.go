@@ -142,6 +142,9 @@ type Life interface {
 	GiveBody(s Source)
 	// Hold reserves so many bytes for what a filter keeps until the request is over. false: there is no memory, and nothing is reserved.
 	Hold(bytes int) bool
+	// Reserve returns a new, empty reservation for a buffer whose size changes.
+	// It is released when the request ends.
+	Reserve() *Reservation
 
 	// Wait waits for d, or until the client gives up: then it returns false.
 	Wait(d time.Duration) bool

@@ -32,6 +32,13 @@ func (s *Shared[K, V]) Get(key K, create func() (*V, error)) (*V, error) {
 	return v, nil
 }
 
+// Find returns the value for key, or nil if there is none.
+func (s *Shared[K, V]) Find(key K) *V {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.known[key].Value()
+}
+
 func (s *Shared[K, V]) forget(key K) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -21,14 +21,20 @@ func WholeBody(x *filter.Exchange, reader string) ([]byte, filter.Action) {
 	limit := x.BodyLimit()
 	body, complete, err := x.ReadBody(limit + 1)
 	switch {
-	case errors.Is(err, filter.ErrNoMemory) && x.Response != nil: // For a request, the exchange replies.
-		return nil, x.Reply(NoMemory(err.Error()))
 	case err != nil:
-		return nil, filter.Abandon
+		return nil, ReadFailed(x, err)
 	case !complete || len(body) > limit:
 		return nil, x.Reply(BodyTooLarge(x.Response != nil, limit, reader))
 	}
 	return body, filter.Continue
+}
+
+// ReadFailed ends a request after ReadBody has returned err.
+func ReadFailed(x *filter.Exchange, err error) filter.Action {
+	if errors.Is(err, filter.ErrNoMemory) && x.Response != nil { // For a request, the exchange replies.
+		return x.Reply(NoMemory(err.Error()))
+	}
+	return filter.Abandon
 }
 
 // BodyTooLarge returns Envoy's reply for a body that exceeds the buffer limit:

@@ -117,6 +117,14 @@ func (l *Life) Hold(n int) bool {
 	return true
 }
 
+// Reserve returns a reservation that cannot take from the budget if Full is set.
+func (l *Life) Reserve() *filter.Reservation { return filter.NewReservation(budget{full: l.Full}) }
+
+type budget struct{ full bool }
+
+func (b budget) Hold(int64) bool { return !b.full }
+func (budget) Release(int64)     {}
+
 // Wait adds to Slept.
 func (l *Life) Wait(d time.Duration) bool {
 	l.Slept += d

@@ -33,9 +33,6 @@ import (
 // namespace is where values go of rules that name none (Envoy's name of the filter, whatever the chain calls it).
 const namespace = "envoy.filters.http.json_to_metadata"
 
-// maxBody is the longest body that is looked at, in bytes: what Envoy keeps for a filter by default (per_connection_buffer_limit_bytes).
-const maxBody = 1 << 20
-
 // HTTP returns the compiler.
 func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
 	return filter.Of(func(name filter.Named, c *jsonv3.JsonToMetadata) (filter.HTTP, error) {
@@ -141,7 +138,7 @@ func (s *side) apply(x *filter.Exchange, h *message.Head) error {
 	complete := true
 	if x.HasBody() {
 		var err error
-		if body, complete, err = x.ReadBody(maxBody); err != nil {
+		if body, complete, err = x.ReadBody(x.BodyLimit()); err != nil {
 			return err
 		}
 	}

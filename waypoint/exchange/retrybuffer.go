@@ -1,0 +1,54 @@
+package exchange
+
+// retryBufferLimit returns the size of the largest request body that is kept
+// for another attempt. As in Envoy, it is the request's buffer limit. Without a
+// retry policy, only a stale connection causes another attempt, which does not
+// justify a large buffer.
+func (e *exchange) retryBufferLimit() int {
+	if e.retry.on == 0 || e.retry.max == 0 {
+		return replayLimit
+	}
+	return e.x.BodyLimit()
+}
+
+// reserveForRetry makes room to keep size bytes of the body, and reports whether
+// the memory budget allows it. Retries are optional, but a filter that gets no
+// memory fails its request, so retries leave half of the budget to filters.
+func (b *requestBody) reserveForRetry(size int) bool {
+	if size <= replayLimit || size <= cap(b.kept) && b.held > 0 {
+		return true
+	}
+	budget := b.e.env.Budget
+	capacity := min(max(2*cap(b.kept), size), b.e.retryBufferLimit())
+	more := int64(capacity) - b.held
+	if more > 0 {
+		if budget != nil && budget.Held()+more > budget.Capacity()/2 || !budget.Hold(more) {
+			return false
+		}
+		b.held += more
+	}
+	b.kept = append(make([]byte, 0, capacity), b.kept...)
+	return true
+}
+
+// discard drops the part of the body that was kept, which rules out a retry.
+func (b *requestBody) discard() {
+	b.tooLong, b.kept = true, b.kept[:0]
+	if cap(b.kept) > replayLimit {
+		b.kept = nil
+	}
+	b.unhold(b.e.env.Budget)
+}
+
+// endRetries frees the retry buffer when the response begins, because the
+// response may stream for a long time.
+func (b *requestBody) endRetries() {
+	switch {
+	case !b.pumped:
+	case b.pumping():
+		b.answered.Store(true)
+	case b.held > 0:
+		b.whole.Store(false)
+		b.discard()
+	}
+}
