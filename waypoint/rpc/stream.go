@@ -1,6 +1,7 @@
 package rpc
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -17,6 +18,10 @@ import (
 
 // Stream is a call with many messages both ways. One goroutine may send while another receives; Close ends both, and comes last.
 type Stream struct {
+	// Limit restricts each received message. It may be set before the first
+	// Receive. If Limit.Bytes is 0, gRPC's usual limit of 4 MiB applies.
+	Limit BodyLimit
+
 	line    *line
 	cluster string
 	head    *message.Head // of the answer; nil: it has not come
@@ -116,11 +121,14 @@ func (s *Stream) receive(m proto.Message) error {
 		return err
 	}
 	n := binary.BigEndian.Uint32(head[1:])
+	limit := cmp.Or(s.Limit.Bytes, maxAnswer)
 	switch {
 	case head[0] != 0:
 		return errors.New("received a compressed message although compression was not negotiated")
-	case n > maxAnswer:
-		return fmt.Errorf("message is too large: %d bytes, but the limit is %d", n, maxAnswer)
+	case int64(n) > int64(limit):
+		return fmt.Errorf("%w: the message has %d bytes, but the limit is %d", ErrResponseTooLarge, n, limit)
+	case s.Limit.Reserve != nil && !s.Limit.Reserve(int(n)):
+		return ErrNoMemory
 	}
 	if cap(s.in) < int(n) {
 		s.in = make([]byte, n)

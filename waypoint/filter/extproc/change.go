@@ -44,7 +44,9 @@ func (f *httpFilter) change(h consult.Headers, m *servicev3.HeaderMutation, whol
 		if !consult.Valid(name, "") {
 			return wrong("Invalid character in remove_headers mutation.")
 		}
-		h.Del(name)
+		removable := h
+		removable.Length = true // A message without content-length is still framed correctly.
+		removable.Del(name)
 	}
 	for _, o := range m.GetSetHeaders() {
 		if o.GetHeader() == nil {

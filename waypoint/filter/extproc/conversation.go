@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
@@ -54,8 +55,14 @@ type conversation struct {
 	ended   bool        // nobody may send any more
 	grace   *time.Timer // for the service to end its side; nil: ours has not ended
 
-	told   chan *question // for a service that only listens
-	behind atomic.Bool    // it is too slow, and hears no more
+	// memory accounts for the processor's responses: the one that is being
+	// received, those in said, and bodies that replace the original ones.
+	memory     *filter.Reservation
+	maxMessage int // size of the largest response
+
+	drain  *time.Timer   // ends an observer's stream if it does not catch up
+	told   chan observed // for a service that only listens
+	behind atomic.Bool   // it is too slow, and hears no more
 
 	mu      sync.Mutex
 	changed sync.Cond
@@ -64,6 +71,7 @@ type conversation struct {
 	waiting [2]*wait
 	asked   [2]bool // the service has been shown something of the message
 	gone    [2]bool // the message: nobody needs to hear of it
+	ignored [2]bool // responses about the message are dropped
 	final   *servicev3.ImmediateResponse
 	err     error // the service says no more; io.EOF: in order
 	over    bool  // what it says does not matter any more
@@ -73,15 +81,22 @@ type conversation struct {
 type wait struct {
 	timer    *time.Timer
 	extended bool
+	sending  bool // the message has not been sent completely
+	late     bool // the timer has expired
 }
 
 // maxUnread is how much of the bodies that the service gives may wait for whoever sends them on. Envoy's buffers hold as much.
 const maxUnread = 1 << 20
 
+// minMaxMessage is gRPC's usual message size limit. A larger buffer limit raises
+// it, so that the processor can return any body that it was sent.
+const minMaxMessage = 4 << 20
+
 func converse(f *httpFilter, s *settings, x *filter.Exchange) *conversation {
 	c := &conversation{f: f, settings: s, x: x, mode: s.mode, protocol: &servicev3.ProtocolConfiguration{
 		RequestBodyMode: s.mode[ofRequest].body, ResponseBodyMode: s.mode[ofAnswer].body, SendBodyWithoutWaitingForHeaderResponse: f.early,
 	}}
+	c.memory, c.maxMessage = x.Reserve(), max(minMaxMessage, x.BodyLimit()+maxUnread)
 	c.changed.L = &c.mu
 	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	h := message.Head{}
@@ -97,6 +112,7 @@ var errOver = errors.New("request has already ended")
 func (c *conversation) close() {
 	c.giveUp()
 	if c.told != nil {
+		c.drain = time.AfterFunc(c.f.deferred, func() { c.cancel(errOver) })
 		close(c.told) // what it has not heard yet it still hears
 		return
 	}
@@ -118,7 +134,12 @@ func (c *conversation) farewell() {
 	if c.f.observes {
 		grace = c.f.deferred
 	}
-	c.sending.Lock()
+	if !c.sending.TryLock() {
+		// A send blocks for as long as the processor does not read.
+		stuck := time.AfterFunc(grace, func() { c.cancel(errOver) })
+		c.sending.Lock()
+		stuck.Stop()
+	}
 	defer c.sending.Unlock()
 	if c.stream != nil {
 		c.f.count("streams_closed")
@@ -178,12 +199,26 @@ func (c *conversation) open(q *question) (*rpc.Stream, error) {
 
 // listen takes what the service says until its stream ends.
 func (c *conversation) listen(s *rpc.Stream) {
+	receiving := 0
+	limit := rpc.BodyLimit{Bytes: c.maxMessage, Reserve: func(n int) bool {
+		if !c.memory.Grow(2 * n) { // Decoding makes a copy.
+			return false
+		}
+		receiving = 2 * n
+		return true
+	}}
 	for {
 		a := &answer{}
+		s.Limit = limit
 		err := s.Receive(a)
+		c.memory.Grow(-receiving)
+		receiving = 0
 		if err == nil {
 			c.hear(a)
 			continue
+		}
+		if isLimit(err) {
+			c.cancel(err) // The stream is still open, so a send may be blocked.
 		}
 		c.sending.Lock()
 		s.Close()
@@ -215,17 +250,17 @@ func (c *conversation) end(err error) {
 	if !c.over {
 		if err == io.EOF {
 			c.f.count("streams_closed")
-		} else {
+		} else if !errors.Is(err, errLate) {
 			c.f.count("streams_failed")
 		}
 	}
 	c.changed.Broadcast()
 }
 
-// bodySize is how much of a body there is in an answer.
-func bodySize(a *answer) int {
-	m := cmp.Or(a.GetRequestBody(), a.GetResponseBody()).GetResponse().GetBodyMutation()
-	return len(m.GetBody()) + len(m.GetStreamedResponse().GetBody())
+// queuedSize estimates the memory that a response uses while it is queued.
+func queuedSize(a *answer) int {
+	const overhead = 512
+	return proto.Size(a) + overhead
 }
 
 // hear notes what the service says, for whoever waits for it.
@@ -252,11 +287,20 @@ func (c *conversation) hear(a *answer) {
 	if !c.asked[s] || a.GetResponse() == nil && c.waiting[s] == nil { // whoever waits finds that it makes no sense
 		s = 1 - s
 	}
+	if c.ignored[s] {
+		return
+	}
+	size := queuedSize(a)
+	if !c.memory.Grow(size) {
+		c.cancel(rpc.ErrNoMemory)
+		c.changed.Broadcast()
+		return
+	}
 	c.said[s] = append(c.said[s], a)
-	c.size += bodySize(a)
+	c.size += size
 	c.changed.Broadcast()
 	// The other message waits for the same stream, and must not wait for ever.
-	for c.size > maxUnread && c.waiting[1-s] == nil && !c.over {
+	for c.size > maxUnread && c.waiting[1-s] == nil && !c.over && !c.ignored[s] {
 		c.changed.Wait()
 	}
 }
@@ -282,23 +326,60 @@ type final struct{ *servicev3.ImmediateResponse }
 
 func (final) Error() string { return "external processor sent an immediate response" }
 
-// next waits for what the service says of a message, for so long; 0: for any time. After an error nobody asks any more.
+// next waits for the processor's next response about a message. A limit of 0
+// means no timeout.
 func (c *conversation) next(s side, limit time.Duration) (*answer, error) {
+	return c.await(s, c.startWait(s, limit, false))
+}
+
+// exchange sends q and returns the wait for the response. The timeout includes
+// the time for sending, which blocks if the processor stops reading.
+func (c *conversation) exchange(s side, q *question) (*wait, error) {
+	w := c.startWait(s, c.limit(s), true)
+	err := c.send(q)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	w, late := &wait{}, false
+	if w.sending = false; err == nil || w.late || c.final != nil {
+		return w, nil
+	}
+	c.endWait(s, w)
+	// The processor's status explains more than the failure to send.
+	return nil, cmp.Or(context.Cause(c.ctx), c.err, err)
+}
+
+// startWait starts the timeout for a response. The caller must call await.
+func (c *conversation) startWait(s side, limit time.Duration, sending bool) *wait {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	w := &wait{sending: sending}
 	if limit > 0 {
 		w.timer = time.AfterFunc(limit, func() {
 			c.mu.Lock()
 			defer c.mu.Unlock()
-			late = true
+			if w.late = true; w.sending {
+				c.cancel(errLate)
+			}
 			c.changed.Broadcast()
 		})
-		defer w.timer.Stop()
 	}
 	c.waiting[s] = w
-	defer func() { c.waiting[s] = nil }()
-	c.changed.Broadcast() // hear may have to go on
+	c.changed.Broadcast() // hear may have to continue.
+	return w
+}
+
+// endWait undoes startWait. The caller must hold mu.
+func (c *conversation) endWait(s side, w *wait) {
+	if w.timer != nil {
+		w.timer.Stop()
+	}
+	c.waiting[s] = nil
+}
+
+// await returns the response that w waits for. An error ends the conversation.
+func (c *conversation) await(s side, w *wait) (*answer, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	defer c.endWait(s, w)
 	for len(c.said[s]) == 0 {
 		switch {
 		case c.over, c.gone[s]:
@@ -307,20 +388,22 @@ func (c *conversation) next(s side, limit time.Duration) (*answer, error) {
 			c.over = true
 			c.f.count("stream_msgs_received")
 			return nil, final{c.final}
+		case w.late && errors.Is(context.Cause(c.ctx), errLate), w.late && c.ctx.Err() == nil && c.err == nil:
+			c.f.count("message_timeouts")
+			return nil, errLate
 		case c.ctx.Err() != nil:
 			return nil, context.Cause(c.ctx)
 		case c.err != nil:
 			return nil, c.err
-		case late:
-			c.f.count("message_timeouts")
-			return nil, errLate
 		}
 		c.changed.Wait()
 	}
 	a := c.said[s][0]
 	c.said[s][0] = nil
 	c.said[s] = c.said[s][1:]
-	c.size -= bodySize(a)
+	size := queuedSize(a)
+	c.size -= size
+	c.memory.Grow(-size)
 	c.changed.Broadcast()
 	return a, nil
 }
@@ -349,7 +432,15 @@ func (c *conversation) settle(err error, given bool) *filter.Reply {
 		c.f.count("immediate_responses_sent")
 		return c.immediate(says.ImmediateResponse)
 	}
-	if was := c.giveUp(); (err == io.EOF || was) && !given { // it has seen enough
+	was := c.giveUp()
+	if err != io.EOF && !errors.Is(err, errOver) {
+		c.cancel(errOver) // This ends a send to a processor that has stopped reading.
+	}
+	if isLimit(err) {
+		// Envoy would have applied the response, so failure_mode_allow must not.
+		return new(consult.NoMemory("the response of the external processor " + c.target() + " exceeds a limit: " + err.Error()))
+	}
+	if (err == io.EOF || was) && !given { // it has seen enough
 		return nil
 	}
 	_, isWrong := errors.AsType[wrong](err)
@@ -383,6 +474,11 @@ func (c *conversation) settle(err error, given bool) *filter.Reply {
 		r.Details = "ext_proc_error_gRPC_error_14{" + spaceless(err.Error()) + "}"
 	}
 	return r
+}
+
+// isLimit reports whether err was caused by one of the proxy's own limits.
+func isLimit(err error) bool {
+	return errors.Is(err, rpc.ErrNoMemory) || errors.Is(err, rpc.ErrResponseTooLarge)
 }
 
 // target is who is asked, for people.

@@ -24,8 +24,7 @@
 // # Differences from Envoy
 //
 // A service may not set headers that frame a message, save the content-length of a body that it has seen whole. A service that ends its stream in the middle of
-// a body that it has been given in the mode FULL_DUPLEX_STREAMED ends the message: what it has not given back is lost. A request that is asked about again after a
-// push is shown to the service once more, as a head without a body.
+// a body that it has been given in the mode FULL_DUPLEX_STREAMED ends the message: what it has not given back is lost.
 //
 // It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package extproc

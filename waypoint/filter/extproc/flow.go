@@ -2,11 +2,12 @@ package extproc
 
 import (
 	"bytes"
-	"errors"
 	"io"
+	"sync/atomic"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
@@ -20,7 +21,9 @@ type flow struct {
 	c *conversation
 	s side
 	parts
-	from filter.Source
+	from    filter.Source
+	memory  *filter.Reservation // for pieces
+	sending atomic.Bool         // feed is sending a piece to the processor
 
 	// These are guarded by conversation.mu.
 	pieces []piece        // that have come, and have not been sent on
@@ -30,8 +33,11 @@ type flow struct {
 	tail   *header.Fields // its trailers
 	failed error          // of from
 	closed bool
+	// bypassed is written before the first Read, so the reader needs no lock.
+	bypassed bool
 
 	// These are the reader's.
+	started  bool
 	rest     []byte
 	done     bool
 	trailer  *header.Fields
@@ -47,19 +53,44 @@ type piece struct {
 // maxPieces is how much of a body may wait for the service's word.
 const maxPieces = 256 << 10
 
-// flow begins one. The message has a body.
+// flow takes the body of the current message, which must have one.
 func (c *conversation) flow(s side) *flow {
-	f := &flow{c: c, s: s, parts: c.mode[s], from: c.x.TakeBody()}
-	if !c.x.Hold(maxPieces) {
-		f.failed = errNoRoom
-		return f
+	f := &flow{c: c, s: s, parts: c.mode[s], from: c.x.TakeBody(), memory: c.x.Reserve()}
+	c.x.OnEnd(f.Close) // A local response may take the place of the message.
+	// The data of an upgraded connection cannot be read before the upstream has
+	// accepted the upgrade, so the first Read starts it.
+	if s == ofAnswer || c.x.Request.Upgrade == "" {
+		f.start()
 	}
-	go f.feed()
 	return f
 }
 
-// errNoRoom: there is no memory for the body.
-var errNoRoom = errors.New("not enough memory to buffer the body for the external processor")
+func (f *flow) start() {
+	f.started = true
+	go f.feed()
+}
+
+// bypass stops sending the body to the processor, and lets it pass unchanged. It
+// reports whether a part of the body is lost because only the processor has it.
+func (f *flow) bypass() (lost bool) {
+	c := f.c
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f.bypassed, c.ignored[f.s] = true, true
+	for _, a := range c.said[f.s] {
+		c.size -= queuedSize(a)
+		c.memory.Grow(-queuedSize(a))
+	}
+	c.said[f.s] = nil
+	// No response is awaited any more, so nothing else would end a blocked send.
+	time.AfterFunc(c.f.timeout, func() {
+		if f.sending.Load() {
+			c.cancel(errLate)
+		}
+	})
+	c.changed.Broadcast()
+	return f.given
+}
 
 // lost tells whether a part of the body is lost if the service says no more.
 func (f *flow) lost() bool {
@@ -101,10 +132,17 @@ func (f *flow) show(b []byte, err error) (more bool) {
 		tail = f.from.Trailer()
 	}
 	c.mu.Lock()
-	for f.size > maxPieces-len(b) && f.size > 0 && !f.closed && !c.over {
+	for f.size > maxPieces-len(b) && f.size > 0 && !f.closed {
 		c.changed.Wait()
 	}
-	asks := !c.over && f.body != extprocv3.ProcessingMode_NONE
+	if f.closed {
+		c.mu.Unlock()
+		return false
+	}
+	if !f.memory.Resize(f.size + len(b)) {
+		b, tail, err = nil, nil, new(consult.NoMemory("not enough memory to buffer the body for the external processor"))
+	}
+	asks := !c.over && !f.bypassed && f.body != extprocv3.ProcessingMode_NONE
 	last := err == io.EOF && tail == nil
 	sends := asks && (len(b) > 0 || last)
 	if f.duplex() && asks {
@@ -116,8 +154,11 @@ func (f *flow) show(b []byte, err error) (more bool) {
 	f.tail, f.ended = tail, err == io.EOF
 	if err != nil && err != io.EOF {
 		f.failed = err
+		c.gone[f.s] = c.gone[f.s] || f.duplex() // The reader waits for the processor without a timeout.
 	}
-	over := f.closed || c.over
+	over := c.over || f.bypassed
+	f.sending.Store(sends)
+	defer f.sending.Store(false)
 	c.changed.Broadcast()
 	c.mu.Unlock()
 	if sends {
@@ -131,6 +172,9 @@ func (f *flow) show(b []byte, err error) (more bool) {
 
 // Read implements [filter.Source].
 func (f *flow) Read(p []byte) (int, error) {
+	if !f.started {
+		f.start()
+	}
 	for len(f.rest) == 0 {
 		if f.done {
 			return 0, io.EOF
@@ -146,7 +190,7 @@ func (f *flow) Read(p []byte) (int, error) {
 
 // next waits for the next piece that goes on.
 func (f *flow) next() error {
-	if f.duplex() && (f.lost() || !f.c.done()) {
+	if f.duplex() && !f.bypassed && (f.lost() || !f.c.done()) {
 		return f.nextGiven()
 	}
 	c := f.c
@@ -168,7 +212,7 @@ func (f *flow) next() error {
 	p, over := f.pieces[0], c.over
 	c.mu.Unlock()
 	b := p.bytes
-	if p.shown && !over {
+	if p.shown && !over && !f.bypassed {
 		if out, err := f.obey(p); err == nil {
 			b = out
 		} else if err = f.fail(err); err != nil {
@@ -179,6 +223,7 @@ func (f *flow) next() error {
 	f.pieces[0] = piece{}
 	f.pieces = f.pieces[1:]
 	f.size -= len(p.bytes)
+	f.memory.Resize(f.size)
 	c.changed.Broadcast()
 	c.mu.Unlock()
 	f.rest = b
@@ -205,7 +250,7 @@ func (f *flow) obey(p piece) ([]byte, error) {
 // end waits for what the service says of the trailers.
 func (f *flow) end() error {
 	f.done, f.trailer = true, f.tail
-	if f.tail == nil || !f.trailers || f.c.done() {
+	if f.tail == nil || !f.trailers || f.bypassed || f.c.done() {
 		return nil
 	}
 	a, err := f.c.next(f.s, f.c.f.timeout)

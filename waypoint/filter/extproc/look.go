@@ -1,28 +1,22 @@
 package extproc
 
 import (
-	"cmp"
-	"context"
 	"errors"
-	"net/http"
 	"slices"
 	"strconv"
 	"time"
 
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
 
 	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
 )
-
-// maxBuffered is how long a body may be that the service sees in one piece: what Envoy buffers by default.
-const maxBuffered = 1 << 20
 
 // look shows the service a message, as far as its mode says, and does what it wants.
 func (c *conversation) look(s side, h *message.Head) filter.Action {
@@ -50,6 +44,9 @@ func (c *conversation) look(s side, h *message.Head) filter.Action {
 		if action := c.after(err, early != nil && early.lost()); action != filter.Continue || replaced {
 			return action
 		}
+	}
+	if h.Upgrade != "" && !p.streamed() && early == nil {
+		hasBody = false // The processor has overridden the mode.
 	}
 	if !hasBody || c.done() && early == nil {
 		return filter.Continue
@@ -155,15 +152,16 @@ func (c *conversation) ask(s side, q *question, begin func()) (*answer, error) {
 		return nil, consult.ErrGone
 	}
 	defer c.x.OnGone(nil)
-	if err := c.send(q); err != nil {
-		return nil, c.why(err)
+	w, err := c.exchange(s, q)
+	if err != nil {
+		return nil, err
 	}
 	if begin == nil {
-		return c.next(s, c.limit(s))
+		return c.await(s, w)
 	}
-	for {
+	for ; ; w = c.startWait(s, c.limit(s), false) {
 		begin()
-		a, err := c.next(s, c.limit(s))
+		a, err := c.await(s, w)
 		if err != nil || a.GetResponse() != nil || a.GetModeOverride() == nil || s != ofRequest {
 			return a, err
 		}
@@ -172,13 +170,6 @@ func (c *conversation) ask(s side, q *question, begin func()) (*answer, error) {
 			return nil, spurious("a message with only mode_override can only switch the request body mode to FULL_DUPLEX_STREAMED")
 		}
 	}
-}
-
-// why prefers the service's own word to the error of sending.
-func (c *conversation) why(err error) error {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return cmp.Or(context.Cause(c.ctx), c.err, err)
 }
 
 // changeMode does as the service asks, if it may.
@@ -203,26 +194,39 @@ func (c *conversation) obeyHead(s side, h *message.Head, a *answer, early *flow)
 	c.learn(a)
 	m := r.GetResponse()
 	replaced = m.GetStatus() == servicev3.CommonResponse_CONTINUE_AND_REPLACE
+	if early == nil {
+		c.changeMode(a.GetModeOverride()) // The new mode decides who controls content-length.
+	}
 	length := c.mode[s].body == extprocv3.ProcessingMode_BUFFERED || c.f.keepLength
 	if err := c.f.change(consult.Headers{Head: h, Fields: &h.Fields, Length: length}, m.GetHeaderMutation(), replaced); err != nil {
 		return false, err
 	}
 	c.reroute(s, m)
-	if early == nil {
-		c.changeMode(a.GetModeOverride())
-	}
 	if !replaced {
 		return false, nil
 	}
 	c.mode[s] = parts{head: true}
-	if b := m.GetBodyMutation(); b != nil {
+	body, changed, err := changedBody(m.GetBodyMutation())
+	if err != nil {
+		return false, err
+	}
+	if !c.memory.Grow(len(body)) {
+		return false, rpc.ErrNoMemory
+	}
+	if early != nil && early.bypass() && !changed {
+		return false, wrong("CONTINUE_AND_REPLACE without a body would drop the part of the body that was already sent")
+	}
+	if changed {
 		h.Fields.Del(header.ContentLength)
-		if early != nil {
-			early.replace(b.GetBody())
-			c.x.GiveBody(early)
-		} else {
-			c.x.SetBody(b.GetBody())
+	}
+	switch {
+	case early != nil:
+		if changed {
+			early.replace(body)
 		}
+		c.x.GiveBody(early)
+	case changed:
+		c.x.SetBody(body)
 	}
 	return true, nil
 }
@@ -254,19 +258,17 @@ func (c *conversation) reroute(s side, m *servicev3.CommonResponse) {
 // whole shows the service the body in one piece, or its beginning if it may be longer than that.
 func (c *conversation) whole(s side, h *message.Head) filter.Action {
 	partial := c.mode[s].body == extprocv3.ProcessingMode_BUFFERED_PARTIAL
-	limit := maxBuffered
+	bufferLimit := c.x.BodyLimit()
+	limit := bufferLimit
 	if !partial {
 		limit++ // tells a body that is too long
 	}
 	body, complete, err := c.x.ReadBody(limit)
 	switch {
-	case err != nil: // the exchange knows that the message has broken off
-		return filter.Abandon
-	case len(body) > maxBuffered && s == ofRequest:
-		return c.x.Reply(consult.TooLong("the request " + tooLong))
-	case len(body) > maxBuffered:
-		return c.x.Reply(filter.Reply{Status: http.StatusInternalServerError, Body: "Internal Server Error", Details: "response_payload_too_large", Cause: failures.FilterFailed,
-			Why: "the response " + tooLong})
+	case err != nil:
+		return consult.ReadFailed(c.x, err)
+	case len(body) > bufferLimit:
+		return c.x.Reply(consult.BodyTooLarge(s == ofAnswer, bufferLimit, "the external processor"))
 	}
 	trailers := c.x.Trailer()
 	a, err := c.ask(s, c.ofBody(s, body, complete && trailers == nil), nil)
@@ -280,8 +282,6 @@ func (c *conversation) whole(s side, h *message.Head) filter.Action {
 	}
 	return c.after(err, false)
 }
-
-const tooLong = "body exceeds the 1 MiB that can be buffered for an external processor"
 
 // obeyBody does what the service says of the body, or of its first part, which was that long.
 func (c *conversation) obeyBody(s side, h *message.Head, a *answer, was int, partial bool) error {
@@ -298,6 +298,9 @@ func (c *conversation) obeyBody(s side, h *message.Head, a *answer, was int, par
 	body, changed, err := changedBody(m.GetBodyMutation())
 	if err != nil {
 		return err
+	}
+	if !c.memory.Grow(len(body)) {
+		return rpc.ErrNoMemory
 	}
 	if n, err := strconv.Atoi(h.Fields.Value(header.ContentLength)); err == nil && !partial && (changed && n != len(body) || !changed && n != was) {
 		return wrong("mismatch between content length and the length of the mutated body")

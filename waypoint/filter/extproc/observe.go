@@ -5,6 +5,8 @@ import (
 	"errors"
 	"io"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
@@ -23,15 +25,8 @@ func (c *conversation) observe(s side, h *message.Head) filter.Action {
 		}
 	}
 	if c.told == nil {
-		c.told = make(chan *question, maxBehind)
-		go func(told <-chan *question) {
-			for q := range told {
-				if c.send(q) != nil {
-					break
-				}
-			}
-			c.farewell()
-		}(c.told)
+		c.told = make(chan observed, maxBehind)
+		go c.sendObserved()
 	}
 	p, hasBody := c.mode[s], c.x.HasBody()
 	if p.head {
@@ -41,6 +36,26 @@ func (c *conversation) observe(s side, h *message.Head) filter.Action {
 		c.x.PassBody(&observer{c: c, s: s, parts: p})
 	}
 	return filter.Continue
+}
+
+// observed is a message that is queued for an observing processor. It can
+// outlive its request, so it holds size bytes of the budget itself.
+type observed struct {
+	q    *question
+	size int64
+}
+
+// sendObserved sends the queued messages until the request has ended.
+func (c *conversation) sendObserved() {
+	var err error
+	for o := range c.told {
+		if err == nil {
+			err = c.send(o.q)
+		}
+		c.f.Budget.Release(o.size)
+	}
+	c.drain.Stop()
+	c.farewell()
 }
 
 // unheard is why the service cannot be told of a request, as far as that is known by now: nobody waits to find out.
@@ -59,12 +74,16 @@ func (c *conversation) mention(q *question) {
 	if c.behind.Load() {
 		return
 	}
-	select {
-	case c.told <- q:
-	default:
-		c.behind.Store(true)
-		c.f.count("streams_failed")
+	if size := int64(proto.Size(q)); c.f.Budget.Hold(size) {
+		select {
+		case c.told <- observed{q, size}:
+			return
+		default:
+			c.f.Budget.Release(size)
+		}
 	}
+	c.behind.Store(true)
+	c.f.count("streams_failed")
 }
 
 // observer shows the service a body that passes.

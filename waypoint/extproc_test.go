@@ -1,0 +1,152 @@
+package waypoint_test
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"runtime/pprof"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	extprocv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_proc/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	procv3 "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
+)
+
+// A scriptedProcessor answers each message with the next of its responses, which
+// are in JSON. After the last one it stops reading.
+type scriptedProcessor struct {
+	procv3.UnimplementedExternalProcessorServer
+	responses []*procv3.ProcessingResponse
+}
+
+func (p scriptedProcessor) Process(s procv3.ExternalProcessor_ProcessServer) error {
+	for _, response := range p.responses {
+		if _, err := s.Recv(); err != nil {
+			return err
+		}
+		if err := s.Send(response); err != nil {
+			return err
+		}
+	}
+	<-s.Context().Done()
+	return nil
+}
+
+// prependFilter inserts an HTTP filter before all others.
+func (m *mesh) prependFilter(name string, config proto.Message) {
+	m.editMain(editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(m.t, name, config)}, h.HttpFilters...)
+	}))
+}
+
+// addProcessor starts a scriptedProcessor, and adds an ext_proc filter for it
+// with the given fields in JSON.
+func (m *mesh) addProcessor(fields string, responses ...string) {
+	var p scriptedProcessor
+	for _, r := range responses {
+		p.responses = append(p.responses, filtertest.Parse(m.t, &procv3.ProcessingResponse{}, r))
+	}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(m.t, err)
+	// A fixed window makes the proxy's writes block when the processor stops reading.
+	server := grpc.NewServer(grpc.StaticStreamWindowSize(64 << 10))
+	procv3.RegisterExternalProcessorServer(server, p)
+	go func() { _ = server.Serve(l) }()
+	m.t.Cleanup(server.Stop)
+	m.route("10.244.0.78:9000", l.Addr().String())
+	m.ads.set("processor", &clusterv3.Cluster{
+		Name: "processor", LoadAssignment: mustCLA("processor", "10.244.0.78", 9000),
+		Http2ProtocolOptions: &corev3.Http2ProtocolOptions{}, //nolint:staticcheck // This is the short form.
+	})
+	m.prependFilter("ext_proc", filtertest.Parse(m.t, &extprocv3.ExternalProcessor{},
+		`{"grpc_service": {"envoy_grpc": {"cluster_name": "processor"}}, `+fields+`}`))
+}
+
+// noGoroutinesIn returns an error if a goroutine's stack has one of the substrings.
+func noGoroutinesIn(substrings ...string) error {
+	var stacks strings.Builder
+	_ = pprof.Lookup("goroutine").WriteTo(&stacks, 1)
+	for stack := range strings.SplitSeq(stacks.String(), "\n\n") {
+		for _, s := range substrings {
+			if strings.Contains(stack, s) {
+				return fmt.Errorf("leaked goroutines: %s", stack)
+			}
+		}
+	}
+	return nil
+}
+
+// countBody responds with the size of the request body.
+func countBody(w http.ResponseWriter, r *http.Request) {
+	if n, err := io.Copy(io.Discard, r.Body); err == nil {
+		fmt.Fprint(w, n)
+	}
+}
+
+func TestExternalProcessor(t *testing.T) {
+	const (
+		headersOK = `{"request_headers": {}}`
+		replace   = `{"request_headers": {"response": {"status": "CONTINUE_AND_REPLACE"%s}}}`
+		patient   = `, "message_timeout": "60s"`
+		failOpen  = `, "failure_mode_allow": true`
+		early     = `, "send_body_without_waiting_for_header_response": true`
+		quick     = `, "message_timeout": "0.5s"`
+	)
+	for name, c := range map[string]struct {
+		bodyMode, fields string
+		responses        []string
+		want             string
+	}{
+		"stuck, buffered":            {"BUFFERED", quick, []string{headersOK}, "504"},
+		"stuck, buffered, fail open": {"BUFFERED", quick + failOpen, []string{headersOK}, "200 900000"},
+		"stuck, streamed":            {"STREAMED", quick, []string{headersOK}, "504"},
+		"stuck, streamed, fail open": {"STREAMED", quick + failOpen, []string{headersOK}, "200 900000"},
+		"stuck, observing": {
+			"STREAMED", `, "observability_mode": true, "deferred_close_timeout": "0.1s"`, nil, "200 900000",
+		},
+		"replace without a body": {
+			"STREAMED", `, "message_timeout": "3s"` + early, []string{fmt.Sprintf(replace, "")}, "200 900000",
+		},
+		"replace with an empty mutation": {
+			"NONE", patient, []string{fmt.Sprintf(replace, `, "body_mutation": {}`)}, "200 900000",
+		},
+		"override the mode and remove content-length": {"NONE", patient + `, "allow_mode_override": true`, []string{
+			`{"request_headers": {"response": {"header_mutation": {"remove_headers": ["content-length"]}}},
+				"mode_override": {"request_body_mode": "BUFFERED", "response_header_mode": "SKIP"}}`,
+			`{"request_body": {"response": {"body_mutation": {"body": "YWJj"}}}}`,
+		}, "200 3"},
+		"response above the limit, fail open": {"NONE", patient + failOpen, []string{
+			fmt.Sprintf(replace, `, "body_mutation": {"body": "`+strings.Repeat("AAAA", 3<<19)+`"}`),
+		}, "503 overload"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := sampleMesh(t, withoutPolicy, withoutTimeouts)
+			m.hbonePod(podV1, httpApp(http.HandlerFunc(countBody)))
+			m.endpoints(httpCluster, podV1+":5000")
+			mode := `"processing_mode": {"response_header_mode": "SKIP", "request_body_mode": "` + c.bodyMode + `"}`
+			m.addProcessor(mode+c.fields, c.responses...)
+			m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+			client := m.client("sleep").http(httpVIP)
+			resp, err := client.Post("http://helloworld/hello", "text/plain", bytes.NewReader(make([]byte, 900_000)))
+			must(t, err)
+			body, _ := io.ReadAll(resp.Body)
+			must(t, resp.Body.Close())
+			if got := strings.TrimSpace(fmt.Sprint(resp.StatusCode, " ", string(body))); got != c.want {
+				t.Errorf("got %q, want %q", got, c.want)
+			}
+			eventually(t, "the end of the conversation", func() error { return noGoroutinesIn("filter/extproc.") })
+		})
+	}
+}
