@@ -14,6 +14,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
@@ -60,7 +61,8 @@ func (c *call) one(x *filter.Exchange) {
 	h := x.Response
 	body, complete, err := x.ReadBody(c.longestAnswer + 1)
 	switch {
-	case err != nil: // the exchange knows that the answer has broken off
+	case err != nil:
+		consult.ReadFailed(x, err)
 		return
 	case !complete || len(body) > c.longestAnswer:
 		x.Reply(answerTooLong())
@@ -79,10 +81,12 @@ func (c *call) one(x *filter.Exchange) {
 	var text []byte
 	if len(body) > 0 {
 		contentType := ""
-		if text, contentType, err = c.first(body); err != nil {
+		memory := x.Reserve()
+		if text, contentType, err = c.first(body, memory); err != nil {
 			x.Reply(unreadable(err))
 			return
 		}
+		memory.Resize(cap(text))
 		setType(h, contentType)
 	}
 	for _, id := range [...]header.ID{header.GRPCStatus, header.GRPCMessage} { // not all clients get trailers
@@ -104,6 +108,9 @@ func answerTooLong() filter.Reply {
 }
 
 func unreadable(err error) filter.Reply {
+	if errors.Is(err, filter.ErrNoMemory) {
+		return *noMemory()
+	}
 	return filter.Reply{Status: http.StatusBadGateway, Body: "failed to decode the upstream gRPC message", Details: "grpc_json_transcode_failure{INTERNAL}",
 		Cause: failures.FilterFailed, Why: "failed to convert the upstream gRPC message to JSON: " + err.Error()}
 }
@@ -122,15 +129,23 @@ func frameLength(b []byte) int {
 }
 
 // first returns what the client gets of the message with which b begins.
-func (c *call) first(b []byte) (text []byte, contentType string, _ error) {
+func (c *call) first(b []byte, memory *filter.Reservation) (text []byte, contentType string, _ error) {
 	switch {
 	case len(b) < frameLength(b):
 		return nil, "", errCut
 	case b[0] != 0:
 		return nil, "", errCompressed
 	}
+	wire := b[frameHead:frameLength(b)]
+	if !memory.Grow(len(wire)) {
+		return nil, "", filter.ErrNoMemory
+	}
+	if len(wire) > c.partSize && !c.rawOut {
+		text, err := c.decodeLarge(wire, memory)
+		return text, jsonType, err
+	}
 	whole := dynamicpb.NewMessage(c.method.Output())
-	if err := proto.Unmarshal(b[frameHead:frameLength(b)], whole); err != nil {
+	if err := proto.Unmarshal(wire, whole); err != nil {
 		return nil, "", err
 	}
 	m := c.from.enter(whole)

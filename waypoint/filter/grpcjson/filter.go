@@ -9,6 +9,9 @@
 //	request.go   the call
 //	bind.go      what path and query say of its message
 //	json.go      messages from JSON, and as JSON
+//	encode.go    large JSON values, converted in parts
+//	decode.go    large messages, converted in parts
+//	split.go     iterators over JSON text and protobuf fields
 //	list.go      the messages of a client that sends many
 //	answer.go    what the service says
 //	stream.go    the messages of a service that gives many
@@ -54,14 +57,10 @@ type transcoder struct {
 	options *transcoderv3.GrpcJsonTranscoder
 	rules   rules
 	codec
-	longestRequest, longestAnswer int
 }
 
 func compile(c *transcoderv3.GrpcJsonTranscoder) (*transcoder, error) {
-	t := &transcoder{
-		options:        c,
-		longestRequest: int(cmp.Or(c.GetMaxRequestBodySize().GetValue(), maxMessage)), longestAnswer: int(cmp.Or(c.GetMaxResponseBodySize().GetValue(), maxMessage)),
-	}
+	t := &transcoder{options: c}
 	if len(c.GetServices()) == 0 {
 		return t, nil
 	}
@@ -98,6 +97,8 @@ type call struct {
 	*transcoder
 	*rule
 	bindings []binding
+	// longestRequest and longestAnswer limit the size of a message, in bytes.
+	longestRequest, longestAnswer int
 }
 
 func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
@@ -112,6 +113,12 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 	case c == nil:
 		return filter.Continue
 	}
+	limit := x.BodyLimit()
+	if limit == filter.DefaultBodyLimit && x.Conn.BufferLimit == 0 {
+		limit = maxMessage
+	}
+	c.longestRequest = cmp.Or(int(t.options.GetMaxRequestBodySize().GetValue()), limit)
+	c.longestAnswer = cmp.Or(int(t.options.GetMaxResponseBodySize().GetValue()), limit)
 	x.SetLocal(f, c)
 	return c.request(x)
 }

@@ -23,12 +23,18 @@ import (
 // maxDepth is how deep a client's messages may be in each other.
 const maxDepth = 100
 
+// defaultPartSize keeps the memory for one conversion small. Decoded into maps and
+// dynamic messages, data can take a hundred times its size.
+const defaultPartSize = 2 << 10
+
 // codec reads and writes messages as JSON.
 type codec struct {
 	read    protojson.UnmarshalOptions
 	write   protojson.MarshalOptions
 	indents bool
 	anyCase bool // of the names of enums
+	// partSize is the size in bytes above which a message is converted in parts.
+	partSize int
 }
 
 func newCodec(c *transcoderv3.GrpcJsonTranscoder, files *protoregistry.Files) codec {
@@ -38,7 +44,7 @@ func newCodec(c *transcoderv3.GrpcJsonTranscoder, files *protoregistry.Files) co
 		write: protojson.MarshalOptions{
 			UseProtoNames: p.GetPreserveProtoFieldNames(), UseEnumNumbers: p.GetAlwaysPrintEnumsAsInts(), EmitDefaultValues: p.GetAlwaysPrintPrimitiveFields(), Resolver: types,
 		},
-		indents: p.GetAddWhitespace(), anyCase: c.GetCaseInsensitiveEnumParsing(),
+		indents: p.GetAddWhitespace(), anyCase: c.GetCaseInsensitiveEnumParsing(), partSize: defaultPartSize,
 	}
 }
 
@@ -48,12 +54,20 @@ func (c *codec) print(m proto.Message) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	return c.format(text)
+}
+
+// format applies Envoy's whitespace and escapes to JSON text.
+func (c *codec) format(text []byte) (_ []byte, err error) {
 	var out bytes.Buffer
 	if c.indents {
 		err = json.Indent(&out, text, "", " ")
 		out.WriteByte('\n')
 	} else {
 		err = json.Compact(&out, text)
+	}
+	if !bytes.ContainsAny(out.Bytes(), "<>") {
+		return out.Bytes(), err
 	}
 	return bytes.ReplaceAll(bytes.ReplaceAll(out.Bytes(), []byte("<"), []byte(`\u003c`)), []byte(">"), []byte(`\u003e`)), err
 }

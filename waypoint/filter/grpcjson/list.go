@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
@@ -11,6 +12,7 @@ import (
 type list struct {
 	*call
 	contentType string
+	memory      *filter.Reservation
 
 	element         []byte // as much of it as has come
 	depth           int    // of brackets, the list's own among them
@@ -35,6 +37,8 @@ func (l *list) Data(p []byte, trailers *header.Fields) (out []byte, err error) {
 		return nil, mistake(err)
 	case len(l.element) > l.longestRequest:
 		return nil, requestTooLong()
+	case !l.memory.Resize(cap(l.element) + cap(out)):
+		return nil, noMemory()
 	case trailers != nil && l.depth > 0:
 		return nil, mistake(errors.New("the body ends before the JSON array is closed"))
 	}
@@ -43,7 +47,7 @@ func (l *list) Data(p []byte, trailers *header.Fields) (out []byte, err error) {
 
 func (l *list) send(out, body []byte) ([]byte, error) {
 	l.sent++
-	return l.appendMessage(out, body, l.contentType, l.sent == 1)
+	return l.appendMessage(out, body, l.contentType, l.sent == 1, l.memory)
 }
 
 // scan returns the messages of the elements that end in p. It only finds their ends: whether they are JSON shows when they are read.

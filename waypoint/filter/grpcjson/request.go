@@ -3,7 +3,9 @@ package grpcjson
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"net/http"
+	"slices"
 	"strings"
 
 	"google.golang.org/protobuf/proto"
@@ -12,6 +14,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
@@ -30,7 +33,7 @@ func (t *transcoder) meant(h *message.Head) (*call, *filter.Reply) {
 	bindings, err := t.bindings(r, segments, query)
 	switch {
 	case err == nil:
-		return &call{t, r, bindings}, nil
+		return &call{transcoder: t, rule: r, bindings: bindings}, nil
 	case strict.GetRejectUnknownQueryParameters():
 		return nil, refusal(http.StatusBadRequest, "early_grpc_json_transcode_failure{INVALID_ARGUMENT}", err.Error())
 	}
@@ -43,7 +46,14 @@ func refusal(status int, details, text string) *filter.Reply {
 
 // mistake is the answer to a request of which no message can be made.
 func mistake(err error) *filter.Reply {
+	if errors.Is(err, filter.ErrNoMemory) {
+		return noMemory()
+	}
 	return refusal(http.StatusBadRequest, "grpc_json_transcode_failure{INVALID_ARGUMENT}", err.Error())
+}
+
+func noMemory() *filter.Reply {
+	return new(consult.NoMemory("not enough memory for the gRPC-JSON transcoder to convert the message"))
 }
 
 func requestTooLong() *filter.Reply {
@@ -56,7 +66,7 @@ func (c *call) request(x *filter.Exchange) filter.Action {
 	h := x.Request
 	contentType := strings.Clone(h.Fields.Value(header.ContentType)) // a body that passes outlasts the head
 	if c.method.IsStreamingClient() && x.HasBody() {
-		x.PassBody(&list{call: c, contentType: contentType})
+		x.PassBody(&list{call: c, contentType: contentType, memory: x.Reserve()})
 	} else {
 		body, complete, err := x.ReadBody(c.longestRequest + 1) // one byte more tells a body that is too long
 		switch {
@@ -65,10 +75,12 @@ func (c *call) request(x *filter.Exchange) filter.Action {
 		case !complete || len(body) > c.longestRequest:
 			return x.Reply(*requestTooLong())
 		}
-		frame, err := c.appendMessage(nil, body, contentType, true)
+		memory := x.Reserve()
+		frame, err := c.appendMessage(nil, body, contentType, true, memory)
 		if err != nil {
 			return x.Reply(*mistake(err))
 		}
+		memory.Resize(cap(frame))
 		x.SetBody(frame)
 	}
 	h.Fields.Del(header.ContentLength)
@@ -87,8 +99,13 @@ func (c *call) request(x *filter.Exchange) filter.Action {
 const frameHead = 5
 
 // appendMessage appends the frame of the message that a body is. Path and query are for the first one of a call.
-func (c *call) appendMessage(out, body []byte, contentType string, first bool) ([]byte, error) {
+func (c *call) appendMessage(out, body []byte, contentType string, first bool, memory *filter.Reservation) ([]byte, error) {
 	m := dynamicpb.NewMessage(c.method.Input())
+	// large holds the encoded fields of a large body that are not in m.
+	var large []byte
+	if !memory.Resize(2 * (len(out) + len(body))) {
+		return nil, filter.ErrNoMemory
+	}
 	switch {
 	case len(body) == 0:
 	case c.rawIn:
@@ -97,6 +114,11 @@ func (c *call) appendMessage(out, body []byte, contentType string, first bool) (
 		raw.Set(fields.ByName(rawData), protoreflect.ValueOfBytes(body))
 		if first {
 			raw.Set(fields.ByName(rawType), protoreflect.ValueOfString(contentType))
+		}
+	case len(body) > c.partSize:
+		var err error
+		if large, err = c.encodeLarge(body, m, first, memory); err != nil {
+			return nil, err
 		}
 	case len(bytes.TrimSpace(body)) > 0:
 		if err := c.parse(body, m, c.into); err != nil {
@@ -108,6 +130,8 @@ func (c *call) appendMessage(out, body []byte, contentType string, first bool) (
 			return nil, err
 		}
 	}
-	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
-	return append(binary.BigEndian.AppendUint32(append(out, 0), uint32(len(b))), b...), err //nolint:gosec // it is bounded
+	size := len(large) + proto.Size(m)
+	out = slices.Grow(out, frameHead+size)
+	out = binary.BigEndian.AppendUint32(append(out, 0), uint32(size)) //nolint:gosec // The body's size is limited.
+	return proto.MarshalOptions{Deterministic: true, AllowPartial: large != nil}.MarshalAppend(append(out, large...), m)
 }

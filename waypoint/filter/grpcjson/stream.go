@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 )
 
@@ -13,19 +14,21 @@ func (c *call) many(x *filter.Exchange) {
 	h := x.Response
 	h.Fields.Del(header.ContentLength)
 	h.Fields.Set(header.ContentType, c.streamType())
+	memory := x.Reserve()
 	if c.rawOut { // the first message says what all of them are
 		b, _, err := x.ReadBody(frameHead)
 		if err == nil && frameLength(b) <= c.longestAnswer {
 			b, _, err = x.ReadBody(frameLength(b))
 		}
-		if err != nil { // the exchange knows that the answer has broken off
+		if err != nil {
+			consult.ReadFailed(x, err)
 			return
 		}
-		if _, contentType, err := c.first(b); err == nil {
+		if _, contentType, err := c.first(b, memory); err == nil {
 			setType(h, strings.Clone(contentType))
 		}
 	}
-	x.PassBody(&stream{call: c})
+	x.PassBody(&stream{call: c, memory: memory})
 }
 
 func (c *call) streamType() string {
@@ -44,15 +47,19 @@ func (c *call) brackets() bool {
 // stream is the body of such an answer.
 type stream struct {
 	*call
-	came []byte // of a message that is not all there
-	some bool
+	came   []byte // of a message that is not all there
+	some   bool
+	memory *filter.Reservation
 }
 
 // Data implements [filter.Body].
 func (s *stream) Data(p []byte, trailers *header.Fields) (out []byte, _ error) {
 	s.came = append(s.came, p...)
 	for n := frameLength(s.came); n <= len(s.came); n = frameLength(s.came) {
-		text, _, err := s.first(s.came)
+		if !s.memory.Resize(cap(s.came) + cap(out)) {
+			return nil, noMemory()
+		}
+		text, _, err := s.first(s.came, s.memory)
 		if err != nil {
 			return nil, err
 		}
@@ -64,6 +71,8 @@ func (s *stream) Data(p []byte, trailers *header.Fields) (out []byte, _ error) {
 	switch {
 	case frameLength(s.came) > s.longestAnswer:
 		return nil, errors.New("upstream gRPC message is too large to convert to JSON")
+	case !s.memory.Resize(cap(s.came) + cap(out)):
+		return nil, noMemory()
 	case trailers != nil && len(s.came) > 0:
 		return nil, errCut
 	case trailers == nil || !s.brackets():

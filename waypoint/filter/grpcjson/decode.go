@@ -1,0 +1,332 @@
+package grpcjson
+
+import (
+	"bytes"
+	"errors"
+	"slices"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/dynamicpb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// A decoder converts a large protobuf message to JSON. It has package protojson
+// print a few occurrences of one field at a time, and joins the results.
+type decoder struct {
+	codec
+	memory   *filter.Reservation
+	out      []byte
+	reserved int // for out
+	depth    int
+}
+
+var errMalformed = errors.New("invalid protobuf encoding")
+
+// decodeLarge returns the JSON for a response message.
+func (c *call) decodeLarge(wire []byte, memory *filter.Reservation) (text []byte, err error) {
+	p := &decoder{codec: c.codec, memory: memory}
+	p.write.AllowPartial = true // A part lacks the required fields of the others.
+	d := c.method.Output()
+	for _, f := range c.from {
+		if wire, err = p.merged(wire, f.Number()); err != nil {
+			return nil, err
+		}
+		d = f.Message()
+	}
+	if err := p.message(d, wire); err != nil {
+		return nil, err
+	}
+	// Each angle bracket grows by five bytes, and indenting can triple the size.
+	cost := 2*len(p.out) + 10*(bytes.Count(p.out, []byte("<"))+bytes.Count(p.out, []byte(">")))
+	if c.indents {
+		cost += 4 * len(p.out)
+	}
+	err = withMemory(memory, cost, func() error {
+		text, err = c.format(p.out)
+		return err
+	})
+	return text, err
+}
+
+// emit appends to the output.
+func (p *decoder) emit(parts ...[]byte) error {
+	for _, part := range parts {
+		p.out = append(p.out, part...)
+	}
+	if !p.memory.Grow(cap(p.out) - p.reserved) {
+		return filter.ErrNoMemory
+	}
+	p.reserved = cap(p.out)
+	return nil
+}
+
+// separate writes a comma unless the current object or array is still empty.
+func (p *decoder) separate() {
+	if last := p.out[len(p.out)-1]; last != '{' && last != '[' {
+		p.out = append(p.out, ',')
+	}
+}
+
+// merged returns the content of a singular message field. If the field occurs
+// several times, the contents are concatenated.
+func (p *decoder) merged(wire []byte, number protowire.Number) (content []byte, _ error) {
+	for f := range wireFields(wire) {
+		switch {
+		case f.number != number:
+		case content == nil:
+			content = slices.Clip(f.payload)
+		default:
+			before := cap(content)
+			if content = append(content, f.payload...); !p.memory.Grow(cap(content) - before) {
+				return nil, filter.ErrNoMemory
+			}
+		}
+	}
+	return content, nil
+}
+
+// convert returns the JSON for a message of type d. costPerByte estimates the
+// memory for that.
+func (p *decoder) convert(d protoreflect.MessageDescriptor, wire []byte, costPerByte int) (text []byte, _ error) {
+	err := withMemory(p.memory, costPerByte*len(wire), func() (err error) {
+		m := dynamicpb.NewMessage(d)
+		if err = (proto.UnmarshalOptions{AllowPartial: true}).Unmarshal(wire, m); err == nil {
+			text, err = p.write.Marshal(m)
+		}
+		return err
+	})
+	return text, err
+}
+
+// convertField returns the JSON value of f, given some of its occurrences. It
+// returns nil if the field is omitted.
+func (p *decoder) convertField(f protoreflect.FieldDescriptor, wire []byte) ([]byte, error) {
+	cost := structureCost
+	if f.Message() == nil && len(wire) > 2*p.partSize {
+		cost = scalarCost // It is a long string, because lists come in small batches.
+	}
+	d := f.ContainingMessage()
+	text, err := p.convert(d, wire, cost)
+	if err != nil || d.FullName() == structType || d.FullName() == listType { // These print as their only field.
+		return text, err
+	}
+	for member := range elements(text) {
+		if name, value := splitMember(member); unquote(name) == p.nameOf(f) {
+			return value, nil
+		}
+	}
+	return nil, nil
+}
+
+func (p *decoder) nameOf(f protoreflect.FieldDescriptor) string {
+	if p.write.UseProtoNames {
+		return f.TextName()
+	}
+	return f.JSONName()
+}
+
+// message writes a message of type d.
+func (p *decoder) message(d protoreflect.MessageDescriptor, wire []byte) error {
+	if p.depth++; p.depth > 3*maxDepth {
+		return errTooDeep
+	}
+	defer func() { p.depth-- }()
+	// present holds the fields that occur. Of a oneof, only the last one counts.
+	present, size := map[protoreflect.FullName]protoreflect.FieldDescriptor{}, 0
+	for w := range wireFields(wire) {
+		size += len(w.encoded)
+		if f := d.Fields().ByNumber(w.number); f != nil {
+			present[slot(f)] = f
+		}
+	}
+	cost := structureCost
+	switch name := d.FullName(); {
+	case size != len(wire):
+		return errMalformed
+	case size <= p.partSize:
+	case name == structType, name == listType:
+		return p.repeated(d.Fields().ByNumber(1), wire)
+	case name == valueType:
+		if f := present[valueType+".kind"]; f != nil && f.Message() != nil {
+			return p.singular(f, wire)
+		}
+		cost = scalarCost
+	case name == "google.protobuf.StringValue", name == "google.protobuf.BytesValue":
+		cost = scalarCost
+	case !isWellKnown(d):
+		return p.object(d, wire, present)
+	}
+	text, err := p.convert(d, wire, cost)
+	if err != nil {
+		return err
+	}
+	return p.emit(text)
+}
+
+// slot returns the name of f, or of the oneof that it shares with other fields.
+func slot(f protoreflect.FieldDescriptor) protoreflect.FullName {
+	if oneof := f.ContainingOneof(); oneof != nil {
+		return oneof.FullName()
+	}
+	return f.FullName()
+}
+
+// object writes the fields of a large message one by one.
+func (p *decoder) object(
+	d protoreflect.MessageDescriptor, wire []byte, present map[protoreflect.FullName]protoreflect.FieldDescriptor,
+) error {
+	p.out = append(p.out, '{')
+	for i := range d.Fields().Len() {
+		f := d.Fields().Get(i)
+		occurs := present[slot(f)] == f
+		if !occurs && !p.write.EmitDefaultValues {
+			continue
+		}
+		start := len(p.out)
+		p.separate()
+		p.out = append(p.out, `"`+p.nameOf(f)+`":`...)
+		valueStart := len(p.out)
+		var err error
+		switch {
+		case !occurs:
+			err = p.singular(f, nil)
+		case f.Cardinality() == protoreflect.Repeated:
+			err = p.repeated(f, wire)
+		default:
+			err = p.singular(f, wire)
+		}
+		if err != nil {
+			return err
+		}
+		if len(p.out) == valueStart { // The field has its default value.
+			p.out = p.out[:start]
+		}
+	}
+	return p.emit([]byte("}"))
+}
+
+// singular writes the value that f has in wire, or nothing if it is omitted.
+func (p *decoder) singular(f protoreflect.FieldDescriptor, wire []byte) error {
+	var last wireField
+	for w := range wireFields(wire) {
+		if w.number == f.Number() {
+			last = w
+		}
+	}
+	if f.Kind() == protoreflect.MessageKind && last.kind == protowire.BytesType {
+		content, err := p.merged(wire, f.Number())
+		if err != nil {
+			return err
+		}
+		return p.message(f.Message(), content)
+	}
+	value, err := p.convertField(f, last.encoded)
+	if err != nil {
+		return err
+	}
+	return p.emit(value)
+}
+
+// repeated writes a list or map, several items at a time.
+func (p *decoder) repeated(f protoreflect.FieldDescriptor, wire []byte) error {
+	brackets := []byte("[]")
+	if f.IsMap() {
+		brackets = []byte("{}")
+	}
+	p.out = append(p.out, brackets[0])
+	var batch []byte
+	flush := func() error {
+		if len(batch) == 0 {
+			return nil
+		}
+		value, err := p.convertField(f, batch)
+		if batch = batch[:0]; err != nil || len(value) <= len(brackets) {
+			return err
+		}
+		p.separate()
+		return p.emit(value[1 : len(value)-1])
+	}
+	for w := range wireFields(wire) {
+		if w.number != f.Number() {
+			continue
+		}
+		var err error
+		if len(batch)+len(w.encoded) > p.partSize {
+			err = flush()
+		}
+		switch {
+		case err != nil:
+		case len(w.payload) <= p.partSize, f.Kind() == protoreflect.StringKind, f.Kind() == protoreflect.BytesKind:
+			batch = append(batch, w.encoded...)
+		case f.IsMap():
+			err = p.entry(f, w.payload)
+		case f.Message() != nil:
+			p.separate()
+			err = p.message(f.Message(), w.payload)
+		default:
+			for packed := w.payload; len(packed) > 0 && err == nil; {
+				n := packedPrefix(f.Kind(), packed, p.partSize)
+				batch, packed = appendField(batch, w.number, packed[:n]), packed[n:]
+				err = flush()
+			}
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := flush(); err != nil {
+		return err
+	}
+	return p.emit(brackets[1:])
+}
+
+// packedPrefix returns the length of about size bytes of whole packed numbers.
+func packedPrefix(kind protoreflect.Kind, packed []byte, size int) int {
+	const widest = 8
+	n := min((size/widest+1)*widest, len(packed))
+	switch kind {
+	case protoreflect.Fixed32Kind, protoreflect.Sfixed32Kind, protoreflect.FloatKind,
+		protoreflect.Fixed64Kind, protoreflect.Sfixed64Kind, protoreflect.DoubleKind:
+	default:
+		for n < len(packed) && packed[n-1] >= 0x80 { // The varint continues.
+			n++
+		}
+	}
+	return n
+}
+
+// entry writes a large entry of the map f.
+func (p *decoder) entry(f protoreflect.FieldDescriptor, wire []byte) error {
+	// A map's keys print differently from fields, so convert a map of only the
+	// key. The value has to be valid by itself, and an empty Value is not.
+	var small []byte
+	for w := range wireFields(wire) {
+		if w.number == f.MapKey().Number() {
+			small = append(small[:0], w.encoded...)
+		}
+	}
+	if m := f.MapValue().Message(); m != nil && m.FullName() == valueType {
+		const nullValue = "\x08\x00"
+		small = appendField(small, f.MapValue().Number(), []byte(nullValue))
+	}
+	object, err := p.convertField(f, appendField(nil, f.Number(), small))
+	if err != nil {
+		return err
+	}
+	for member := range elements(object) {
+		key, zero := splitMember(member)
+		p.separate()
+		p.out = append(append(p.out, key...), ':')
+		start := len(p.out)
+		if err := p.singular(f.MapValue(), wire); err != nil {
+			return err
+		}
+		if len(p.out) == start {
+			p.out = append(p.out, zero...)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,274 @@
+package grpcjson
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"iter"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/dynamicpb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// An encoder converts a large JSON value to protobuf. It splits the value into
+// small parts, converts each with [codec.parse], and concatenates the results,
+// which protobuf defines as merging them.
+type encoder struct {
+	codec
+	memory   *filter.Reservation
+	out      []byte
+	reserved int // for out
+	depth    int
+}
+
+var errTooDeep = errors.New("message is nested too deeply")
+
+// encodeLarge converts a request body. If bind is set, the fields that the path
+// or query also set go to m. All other fields are returned in encoded form.
+func (c *call) encodeLarge(body []byte, m proto.Message, bind bool, memory *filter.Reservation) ([]byte, error) {
+	switch body = bytes.TrimSpace(body); {
+	case len(body) == 0:
+		return nil, nil
+	case !utf8.Valid(body):
+		return nil, errors.New("the body is not UTF-8")
+	case !json.Valid(body):
+		return nil, fmt.Errorf("the body is not JSON: %w", json.Unmarshal(body, new(struct{})))
+	}
+	e := &encoder{codec: c.codec, memory: memory}
+	e.read.AllowPartial = true // A part lacks the required fields of the others.
+	if err := e.path(c.method.Input(), c.into, body); err != nil || !bind {
+		return e.out, err
+	}
+	var paths []fieldPath
+	for _, b := range c.bindings {
+		if !b.field.last().IsList() { // Bindings append to lists.
+			paths = append(paths, b.field)
+		}
+	}
+	if len(paths) == 0 {
+		return e.out, nil
+	}
+	rest, bound := extractFields(e.out, paths)
+	return rest, withMemory(memory, structureCost*len(bound), func() error {
+		return proto.UnmarshalOptions{AllowPartial: true}.Unmarshal(bound, m)
+	})
+}
+
+// extractFields splits an encoded message into the fields at paths and the rest.
+func extractFields(wire []byte, paths []fieldPath) (rest, extracted []byte) {
+	rest = make([]byte, 0, len(wire))
+	for f := range wireFields(wire) {
+		var below []fieldPath
+		whole := false
+		for _, p := range paths {
+			if p[0].Number() == f.number {
+				below, whole = append(below, p[1:]), whole || len(p) == 1 || f.kind != protowire.BytesType
+			}
+		}
+		switch {
+		case whole:
+			extracted = append(extracted, f.encoded...)
+		case below != nil:
+			r, x := extractFields(f.payload, below)
+			rest, extracted = appendField(rest, f.number, r), appendField(extracted, f.number, x)
+		default:
+			rest = append(rest, f.encoded...)
+		}
+	}
+	return rest, extracted
+}
+
+// path encodes text as the field at p in a message of type d.
+func (e *encoder) path(d protoreflect.MessageDescriptor, p fieldPath, text []byte) error {
+	switch len(p) {
+	case 0:
+		return e.message(d, text)
+	case 1:
+		return e.field(p[0], text)
+	}
+	return e.nested(p[0].Number(), func() error { return e.path(p[0].Message(), p[1:], text) })
+}
+
+// convert encodes a message of type d in one step.
+func (e *encoder) convert(d protoreflect.MessageDescriptor, text []byte, cost int) error {
+	return withMemory(e.memory, cost, func() (err error) {
+		m := dynamicpb.NewMessage(d)
+		if err := e.parse(text, m, nil); err != nil {
+			return err
+		}
+		e.out, err = proto.MarshalOptions{Deterministic: true, AllowPartial: true}.MarshalAppend(e.out, m)
+		if !e.memory.Grow(cap(e.out) - e.reserved) {
+			return filter.ErrNoMemory
+		}
+		e.reserved = cap(e.out)
+		return err
+	})
+}
+
+// convertField encodes the value of f in one step.
+func (e *encoder) convertField(f protoreflect.FieldDescriptor, value []byte) error {
+	d, cost := f.ContainingMessage(), structureCost*len(value)
+	if isString(value) {
+		cost = scalarCost * len(value)
+	}
+	if d.FullName() != structType && d.FullName() != listType { // These are written as their only field.
+		value = slices.Concat([]byte(`{`+strconv.Quote(f.TextName())+`:`), value, []byte(`}`))
+	}
+	return e.convert(d, value, cost)
+}
+
+// isString reports whether value is a string, or an array of a single string.
+func isString(value []byte) bool {
+	value = bytes.TrimSuffix(bytes.TrimPrefix(value, []byte("[")), []byte("]"))
+	return len(value) > 0 && value[0] == '"' && stringLength(value) == len(value)
+}
+
+// nested writes a length-delimited field whose content fill appends.
+func (e *encoder) nested(number protowire.Number, fill func() error) error {
+	if e.depth++; e.depth > 3*maxDepth { // A JSON object in a Struct takes three levels.
+		return errTooDeep
+	}
+	e.out = protowire.AppendTag(e.out, number, protowire.BytesType)
+	start := len(e.out)
+	if err := fill(); err != nil {
+		return err
+	}
+	e.depth--
+	e.out = slices.Insert(e.out, start, binary.AppendUvarint(nil, uint64(len(e.out)-start))...) //nolint:gosec // A length.
+	return nil
+}
+
+// message encodes text as a message of type d.
+func (e *encoder) message(d protoreflect.MessageDescriptor, text []byte) error {
+	isObject, isArray := text[0] == '{', text[0] == '['
+	switch name := d.FullName(); {
+	case !isObject && !isArray:
+		return e.convert(d, text, scalarCost*len(text))
+	case len(text) <= e.partSize:
+	case name == structType && isObject, name == listType && isArray:
+		return e.field(d.Fields().ByNumber(1), text)
+	case name == valueType:
+		f := d.Fields().ByName("list_value")
+		if isObject {
+			f = d.Fields().ByName("struct_value")
+		}
+		return e.field(f, text)
+	case isObject && !isWellKnown(d):
+		return e.object(d, text)
+	}
+	return e.convert(d, text, structureCost*len(text))
+}
+
+// object encodes the members of a large object one by one.
+func (e *encoder) object(d protoreflect.MessageDescriptor, text []byte) error {
+	// As in parse, the last member of a name wins, and unknown ones are dropped.
+	values := map[string][]byte{}
+	for member := range elements(text) {
+		quoted, value := splitMember(member)
+		if name := unquote(quoted); e.fieldNamed(d, name) != nil {
+			values[name] = value
+		}
+	}
+	seen := map[protoreflect.FullName]bool{}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		f, value := e.fieldNamed(d, name), values[name]
+		if seen[f.FullName()] {
+			return fmt.Errorf("duplicate field %q", name)
+		}
+		seen[f.FullName()] = true
+		if oneof := f.ContainingOneof(); oneof != nil && string(value) != "null" {
+			if seen[oneof.FullName()] {
+				return fmt.Errorf("oneof %s is set more than once", oneof.FullName())
+			}
+			seen[oneof.FullName()] = true
+		}
+		if err := e.field(f, value); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fieldNamed returns the field or extension of d with a JSON name, or nil.
+func (e *encoder) fieldNamed(d protoreflect.MessageDescriptor, name string) protoreflect.FieldDescriptor {
+	if !strings.HasPrefix(name, "[") {
+		return named(d, name)
+	}
+	x, err := e.read.Resolver.FindExtensionByName(protoreflect.FullName(strings.Trim(name, "[]")))
+	if err != nil || x.TypeDescriptor().ContainingMessage() != d {
+		return nil
+	}
+	return x.TypeDescriptor()
+}
+
+// field encodes the value of f.
+func (e *encoder) field(f protoreflect.FieldDescriptor, value []byte) error {
+	switch {
+	case len(value) <= e.partSize:
+	case f.IsMap() && value[0] == '{':
+		return e.batches(f, elements(value), '{', '}')
+	case f.IsList() && value[0] == '[':
+		return e.batches(f, elements(value), '[', ']')
+	case !f.IsMap() && f.Kind() == protoreflect.MessageKind:
+		return e.nested(f.Number(), func() error { return e.message(f.Message(), value) })
+	}
+	return e.convertField(f, value)
+}
+
+// batches encodes the items of a list or map, several at a time.
+func (e *encoder) batches(f protoreflect.FieldDescriptor, items iter.Seq[[]byte], opening, closing byte) error {
+	batch := []byte{opening}
+	flush := func() error {
+		if len(batch) == 1 {
+			return nil
+		}
+		batch[len(batch)-1] = closing
+		err := e.convertField(f, batch)
+		batch = batch[:1]
+		return err
+	}
+	for item := range items {
+		if len(batch)+len(item) > e.partSize {
+			if err := flush(); err != nil {
+				return err
+			}
+		}
+		var err error
+		switch {
+		case len(item) <= e.partSize:
+			batch = append(append(batch, item...), ',')
+		case f.IsMap():
+			err = e.entry(f, item)
+		case f.Kind() == protoreflect.MessageKind:
+			err = e.nested(f.Number(), func() error { return e.message(f.Message(), item) })
+		default:
+			err = e.convertField(f, slices.Concat([]byte{opening}, item, []byte{closing}))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return flush()
+}
+
+// entry encodes a large entry of the map f.
+func (e *encoder) entry(f protoreflect.FieldDescriptor, member []byte) error {
+	key, value := splitMember(member)
+	return e.nested(f.Number(), func() error {
+		if err := e.convertField(f.MapKey(), key); err != nil {
+			return err
+		}
+		return e.field(f.MapValue(), value)
+	})
+}
