@@ -32,17 +32,33 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"slices"
 	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
 )
 
 // Extension is a filter that a program has, by its name. It is immutable.
 type Extension struct {
-	name string
-	make func(config []byte) (*Instance, error)
+	name       string
+	make       func(config []byte) (*Instance, error)
+	collectors []prometheus.Collector
 }
 
 // Name is what a WasmPlugin calls it: oci://gowaypoint.invalid/NAME.
 func (e Extension) Name() string { return e.name }
+
+// WithCollectors returns a copy of e that adds the collectors to the proxy's
+// Prometheus endpoints. They are registered once, when the proxy starts, which
+// fails if one is invalid or conflicts with another. A [prometheus.Registry] is
+// a collector too, so a filter can register metrics with it later.
+func (e Extension) WithCollectors(collectors ...prometheus.Collector) Extension {
+	e.collectors = slices.Concat(e.collectors, collectors)
+	return e
+}
+
+// Collectors returns the collectors that WithCollectors has added.
+func (e Extension) Collectors() []prometheus.Collector { return slices.Clone(e.collectors) }
 
 // New makes the filter for one place in the configuration, where config, JSON, is its pluginConfig; empty: there is none. It is for the proxy and for
 // extendtest.
@@ -84,19 +100,29 @@ type Reply struct {
 // What the middleware writes without asking next is sent when it returns; more than 1 MiB is a 500. If it wraps the ResponseWriter, it sees the answer's body. A
 // panic is a 500 for its request. r.Context ends with the request.
 //
+// A panic in configure rejects the plugin. If the request is traced, r.Context
+// holds the waypoint's span, so OpenTelemetry instrumentation creates its children
+// with the global TracerProvider.
+//
 // next may be asked once, on any goroutine, with a context that is derived from r's. When a deadline of that context passes, or the middleware returns before next
 // has, the endpoint is no longer waited for: [http.TimeoutHandler] works. If the endpoint's answer breaks off, next panics with [http.ErrAbortHandler], as
 // httputil.ReverseProxy does; on a goroutine that the middleware has started it returns. The client sees either as a failure.
 func Middleware[C any](name string, configure func(C) func(http.Handler) http.Handler) Extension {
-	return extension(name, func(c C) *Instance { return &Instance{Middleware: configure(c)} })
+	return extension(name, func(c C) (*Instance, error) {
+		m := configure(c)
+		if m == nil {
+			return nil, errors.New("the configure function returned a nil middleware")
+		}
+		return &Instance{Middleware: m}, nil
+	})
 }
 
 // Filter makes a filter that sees heads only, and costs least. name and configure are as for [Middleware].
 func Filter[C any](name string, configure func(C) Hooks) Extension {
-	return extension(name, func(c C) *Instance { return &Instance{Hooks: configure(c)} })
+	return extension(name, func(c C) (*Instance, error) { return &Instance{Hooks: configure(c)}, nil })
 }
 
-func extension[C any](name string, configure func(C) *Instance) Extension {
+func extension[C any](name string, configure func(C) (*Instance, error)) Extension {
 	if name == "" || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-") != "" {
 		panic(fmt.Sprintf("extend: invalid name %q: must contain only lowercase letters, digits and hyphens", name))
 	}
@@ -117,7 +143,7 @@ func extension[C any](name string, configure func(C) *Instance) Extension {
 				return nil, fmt.Errorf("pluginConfig: %w", err)
 			}
 		}
-		return configure(c), nil
+		return configure(c)
 	}}
 }
 

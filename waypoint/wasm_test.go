@@ -43,13 +43,14 @@ func (m *mesh) pushPlugin(url, greeting string) {
 	m.ads.set("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
 }
 
-// A registry that does not answer keeps a new pod from its other services for a moment only: after 30 seconds the kubelet would start it anew, again and again.
+// A registry that is down does not keep a new pod from serving its other Services.
+// After 30 seconds, the kubelet would restart the pod.
 func TestStartWithoutTheRegistry(t *testing.T) {
-	t.Parallel() // it waits
-	ended := make(chan struct{})
-	modules := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-ended }))
+	t.Parallel() // It waits for the retries.
+	modules := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}))
 	defer modules.Close()
-	defer close(ended)
 	m := sampleMesh(t, withoutPolicy, withPlugin)
 	m.pushPlugin(modules.URL, "")
 	began := time.Now()
@@ -58,7 +59,7 @@ func TestStartWithoutTheRegistry(t *testing.T) {
 		t.Errorf("ready after %s", took)
 	}
 	if status, _ := do(t, m.client("sleep").http(httpVIP), http.MethodGet, "http://"+httpVIP+"/hello/world", ""); status != http.StatusInternalServerError {
-		t.Errorf("without its plugin the service answers %d", status)
+		t.Errorf("got status %d without the plugin, want 500", status)
 	}
 }
 

@@ -110,6 +110,7 @@ func proxy(ctx context.Context, args []string, extensions []extend.Extension) er
 		DrainTime: max(b.ProxyConfig.GetDrainDuration().AsDuration(), time.Nanosecond),
 		Drain:     waypoint.Drain{Grace: b.Drain.Termination, ExitOnZero: b.Drain.ExitOnZero, Minimum: b.Drain.Minimum},
 		Logger:    log, Files: files, Compression: brotli.Libraries(), Extensions: extensions, InsecureRegistries: b.InsecureRegistries,
+		WasmBlockedRanges: b.WasmBlockedRanges, WasmMaxBytes: b.WasmMaxBytes,
 	})
 	if err != nil {
 		return err

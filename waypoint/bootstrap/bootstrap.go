@@ -64,6 +64,10 @@ type Bootstrap struct {
 	LogReasons bool
 	// InsecureRegistries (WASM_INSECURE_REGISTRIES, separated by commas): see waypoint.Config.InsecureRegistries.
 	InsecureRegistries []string
+	// WasmBlockedRanges (BLOCKED_CIDRS_IN_WASM_FETCH) are never dialed to fetch a module.
+	WasmBlockedRanges []netip.Prefix
+	// WasmMaxBytes (ISTIO_WASM_MAX_BINARY_SIZE_BYTES) limits the size of a module. 0 selects the default.
+	WasmMaxBytes int64
 	// QuietFailures (GOWAYPOINT_LOG_FAILURES=false, in the same places): see waypoint.Config.QuietFailures.
 	QuietFailures bool
 	// Life is that of HBONE connections (GOWAYPOINT_MAX_CONNECTION_AGE, _MAX_CONNECTION_STREAMS and _CONNECTION_JITTER, from the

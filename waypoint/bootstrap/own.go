@@ -37,6 +37,7 @@ func (b *Bootstrap) buildOwn(env environ) {
 			b.InsecureRegistries = append(b.InsecureRegistries, host)
 		}
 	}
+	b.buildWasmLimits(env)
 	b.QuietFailures = !env.boolean(logFailures, true)
 	for id := range strings.SplitSeq(env.vars[gateways], ",") {
 		if id = strings.TrimPrefix(strings.TrimSpace(id), "spiffe://"); id != "" {
@@ -49,6 +50,21 @@ func (b *Bootstrap) buildOwn(env environ) {
 		Requests: uint32(min(notNegative(env, maxStreams, env.integer(maxStreams, 0), 0), 1<<30)), //nolint:gosec // bounded on both sides
 		Jitter:   notNegative(env, lifeJitter, env.number(lifeJitter, defaultJitter), defaultJitter),
 	}
+}
+
+// buildWasmLimits reads the variables that restrict fetching in Istio's agent.
+// As there, an invalid range is reported and the other ranges still apply.
+func (b *Bootstrap) buildWasmLimits(env environ) {
+	const blocked, size = "BLOCKED_CIDRS_IN_WASM_FETCH", "ISTIO_WASM_MAX_BINARY_SIZE_BYTES"
+	for text := range strings.SplitSeq(env.vars[blocked], ",") {
+		text = strings.TrimSpace(text)
+		if p, err := netip.ParsePrefix(text); err == nil {
+			b.WasmBlockedRanges = append(b.WasmBlockedRanges, p)
+		} else if text != "" {
+			env.rep.add(true, "env "+blocked, text, "invalid CIDR range; only the other ranges are blocked")
+		}
+	}
+	b.WasmMaxBytes = int64(notNegative(env, size, env.integer(size, 0), 0))
 }
 
 // buildReach reads where names may lead that clients choose. HOST_IP is the node's address, which istiod has put into the pod's environment.

@@ -18,10 +18,10 @@ const (
 	// so it is short.
 	resourceTimeout = 5 * time.Second
 
-	// moduleTimeout limits the wait for a Wasm module. A large module takes ten
-	// seconds to download and compile. Envoy waits indefinitely, but the startup
-	// probe in istiod's template restarts a pod that is not ready in 30 seconds.
-	moduleTimeout = 20 * time.Second
+	// moduleTimeout limits the wait for a plugin that is being downloaded, compiled
+	// or started. Each step has its own limit, and a failure ends the wait, so this
+	// is only a backstop. A new pod is not ready while it waits.
+	moduleTimeout = 5 * time.Minute
 )
 
 // warming is the state of a warming chain.

@@ -95,6 +95,7 @@ type Dependencies struct {
 func (d *Dependencies) plugins() wasm.Options {
 	o := d.Plugins
 	o.Stats, o.Clusters, o.CEL, o.Log = d.Stats, d.Clusters, d.Format.CEL, d.Log
+	o.Budget = d.Budget
 	return o
 }
 

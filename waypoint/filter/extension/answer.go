@@ -55,6 +55,10 @@ func (c *call) copy(ctx context.Context, w http.ResponseWriter, a *answer) {
 	}
 	for buf := make([]byte, size); ; {
 		n, err := a.body.Read(buf)
+		if n > 0 && c.buffersResponse() && !c.hold(2*n) { // A growing buffer has up to twice the size.
+			c.cutOff(ctx)
+			return
+		}
 		if n > 0 {
 			if _, err := w.Write(buf[:n]); err != nil {
 				return
@@ -76,6 +80,14 @@ func (c *call) copy(ctx context.Context, w http.ResponseWriter, a *answer) {
 			w.Header().Add(http.TrailerPrefix+c.m.names.canonical(name), value)
 		}
 	}
+}
+
+// buffersResponse reports whether the middleware has not begun its response yet,
+// in which case it presumably keeps what is written to it.
+func (c *call) buffersResponse() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return !c.started
 }
 
 // cutOff makes sure that the client sees that an answer is not whole, whatever the middleware makes of it. But one that has set a deadline, and does not wait for
@@ -102,14 +114,17 @@ type output struct {
 	cut     bool   // the endpoint's answer has ended before its end
 }
 
-// maxOwnAnswer is how long an answer may be that a middleware gives itself: it is sent as a whole.
+// maxOwnAnswer limits a response that a middleware produces by itself, which is
+// buffered. A higher buffer limit in the configuration raises it.
 const maxOwnAnswer = 1 << 20
 
-var errTooLong = errors.New("an extension's response body must not exceed 1 MiB")
+var errTooLong = errors.New("an extension's response body must not exceed 1 MiB or the configured buffer limit")
 
 // ownAnswer is what the client gets in the place of an endpoint's. The caller holds mu.
 func (c *call) ownAnswer() filter.Reply {
 	switch {
+	case c.noMemory.Load():
+		return c.m.outOfMemory()
 	case c.mishap != nil && !c.mishap.aborted():
 		return c.m.panicked()
 	case c.mishap != nil || c.cut:
@@ -137,7 +152,7 @@ func lines(h http.Header) (out []string) {
 
 // rewrite makes the answer's head what the middleware has written, and its body what it goes on to write. false: that is not an answer.
 func (c *call) rewrite(h *message.Head) bool {
-	if c.isCut() {
+	if c.isCut() || c.noMemory.Load() {
 		return false
 	}
 	h.Status = c.status
@@ -152,11 +167,14 @@ func (c *call) rewrite(h *message.Head) bool {
 		c.x.GiveBody(body)
 		return true
 	}
-	all, err := io.ReadAll(io.LimitReader(body, maxOwnAnswer+1)) // the endpoint's answer had none
-	if len(all) > maxOwnAnswer {
+	all, err := io.ReadAll(io.LimitReader(body, int64(c.ownLimit)+1)) // the endpoint's answer had none
+	if len(all) > c.ownLimit {
 		c.mu.Lock()
 		c.tooLong = true
 		c.mu.Unlock()
+		return false
+	}
+	if !c.hold(cap(all)) {
 		return false
 	}
 	if len(all) > 0 {
@@ -215,8 +233,11 @@ func (w *writer) Write(p []byte) (int, error) {
 	case c.over || c.returned:
 		return 0, errOver
 	case !c.started:
-		if c.tooLong = c.tooLong || len(c.own)+len(p) > maxOwnAnswer; c.tooLong {
+		if c.tooLong = c.tooLong || len(c.own)+len(p) > c.ownLimit; c.tooLong {
 			return 0, errTooLong
+		}
+		if !c.hold(2 * len(p)) { // The reply has a copy.
+			return 0, filter.ErrNoMemory
 		}
 		c.own = append(c.own, p...)
 	case len(p) > 0:
@@ -259,7 +280,7 @@ func (b *written) Read(p []byte) (int, error) {
 // finish is the end of the body: in order, unless the middleware or the endpoint has given up.
 func (b *written) finish() error {
 	c := b.call
-	if c.mishap != nil || c.isCut() {
+	if c.mishap != nil || c.isCut() || c.noMemory.Load() {
 		return errors.New("extension's response ended prematurely")
 	}
 	if b.trailer != nil {

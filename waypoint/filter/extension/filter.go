@@ -12,6 +12,7 @@
 package extension
 
 import (
+	"fmt"
 	"log/slog"
 	"net/http"
 	"runtime"
@@ -30,18 +31,33 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
-// New makes the filter called name of an extension, which is called called in logs. config is JSON.
-func New(name, called string, e extend.Extension, config []byte, log *slog.Logger) (filter.HTTP, error) {
+// Retain keeps owner alive for as long as f is, so that a cache of weak pointers
+// can find f through it. f must come from [New] and must not be in use yet.
+func Retain(f filter.HTTP, owner any) { f.(interface{ retain(any) }).retain(owner) }
+
+func (p *plugin) retain(owner any) { p.owner = owner }
+
+// New creates a filter from an extension and its JSON configuration. called is
+// the extension's name in logs. New returns an error if the extension panics.
+func New(name, called string, e extend.Extension, config []byte, log *slog.Logger) (_ filter.HTTP, err error) {
+	base := plugin{Named: filter.Named(name), called: called, log: log.With("extension", called)}
+	defer func() {
+		if v := recover(); v != nil {
+			base.log.Error("extension panicked on its configuration", "panic", v, "stack", string(debug.Stack()))
+			err = fmt.Errorf("extension %s panicked on its configuration: %v", called, v)
+		}
+	}()
 	in, err := e.New(config)
 	if err != nil {
 		return nil, err
 	}
-	base := plugin{Named: filter.Named(name), called: called, log: log.With("extension", called)}
 	switch {
 	case in.Middleware != nil:
 		m := &middleware{plugin: base, routines: make(routines, maxResting)}
 		runtime.AddCleanup(m, routines.end, m.routines)
-		m.handler = in.Middleware(http.HandlerFunc(next))
+		if m.handler = in.Middleware(http.HandlerFunc(m.next)); m.handler == nil {
+			return nil, fmt.Errorf("the middleware of extension %s returned a nil handler", called)
+		}
 		return m, nil
 	case in.Hooks.Response != nil:
 		return &both{hooks{plugin: base, Hooks: in.Hooks}}, nil
@@ -53,6 +69,7 @@ type plugin struct {
 	filter.Named
 	called string
 	log    *slog.Logger
+	owner  any // see Retain
 }
 
 // seen is a request as the extension sees it.

@@ -9,10 +9,12 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/gowaypoint/gowaypoint/extend"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 )
 
 // middleware runs a middleware for net/http as a filter.
@@ -42,6 +44,11 @@ type call struct {
 	came    [3]string  // what of the URL becomes the path, as it was
 	values  [12]string // of its headers, if there is room
 	body    *requestBody
+	// memory accounts for the bodies that the middleware holds. If it cannot,
+	// noMemory is set and the request fails, whatever the middleware does.
+	memory   *filter.Reservation
+	noMemory atomic.Bool
+	ownLimit int // on the size of a body that the middleware produces by itself
 
 	routine  *routine // nil: the middleware has returned, and the request knows it
 	answered bool     // the request needs nothing more of Response
@@ -74,14 +81,22 @@ func (m *middleware) Request(x *filter.Exchange) filter.Action {
 	}
 	x.SetLocal(m, c)
 	x.OnEnd(c.end)
+	c.memory, c.ownLimit = x.Reserve(), max(x.BodyLimit(), maxOwnAnswer)
 	if !x.OnGone(c.ctx.cancel) {
 		return filter.Abandon
 	}
 	c.routine = m.routines.take(c)
 	asked := c.resume()
 	x.OnGone(nil)
+	if c.noMemory.Load() {
+		c.answered = true
+		return x.Reply(c.m.outOfMemory())
+	}
 	if asked {
-		c.handOn()
+		if reply := c.handOn(); reply != nil {
+			c.answered = true
+			return x.Reply(*reply)
+		}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -93,6 +108,18 @@ func (m *middleware) Request(x *filter.Exchange) filter.Action {
 		return filter.Abandon
 	}
 	return x.Reply(c.ownAnswer())
+}
+
+// hold accounts for n more bytes, and reports whether memory was available.
+func (c *call) hold(n int) bool {
+	if !c.memory.Grow(n) {
+		c.noMemory.Store(true)
+	}
+	return !c.noMemory.Load()
+}
+
+func (m *middleware) outOfMemory() filter.Reply {
+	return consult.NoMemory("not enough memory to buffer a body for extension " + m.called)
 }
 
 // run is the middleware's side of the call, from its beginning to its end.
@@ -118,8 +145,28 @@ func (c *call) run(yield func(paused bool) bool) {
 	c.m.handler.ServeHTTP((*writer)(c), c.request)
 }
 
-// next is the handler that every middleware of the proxy gets: the endpoint, with the rest of the waypoint before it.
-func next(w http.ResponseWriter, r *http.Request) {
+// next is the handler that the middleware wraps. It stands for the remaining
+// filters and the upstream.
+func (m *middleware) next(w http.ResponseWriter, r *http.Request) {
+	var c *call
+	defer func() {
+		v := recover()
+		if v == nil {
+			return
+		}
+		if onRoutine() {
+			panic(v) // The middleware may recover, and call.run does otherwise.
+		}
+		// Nothing may recover on a goroutine that the middleware has started.
+		m.logPanic(&mishap{v, debug.Stack()})
+		if c == nil {
+			w.WriteHeader(http.StatusInternalServerError)
+			return
+		}
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.cut = true
+	}()
 	ctx := r.Context()
 	c, ok := ctx.Value(callKey{}).(*call)
 	if !ok {

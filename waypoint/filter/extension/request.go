@@ -5,9 +5,12 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"runtime/debug"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
@@ -22,7 +25,7 @@ func (c *call) incoming() error {
 	q := (&http.Request{
 		Method: h.Method, URL: &c.to, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1, Body: http.NoBody, RequestURI: h.Path, Host: h.Authority, RemoteAddr: c.x.Conn.RemoteText,
 		Header: make(http.Header, h.Fields.Len()),
-	}).WithContext(&c.ctx)
+	}).WithContext(withSpan(&c.ctx, c.x.Record))
 	if q.RemoteAddr == "" {
 		q.RemoteAddr = c.x.Record.DownstreamRemote.String()
 	}
@@ -90,8 +93,10 @@ func (c *call) moved(to *url.URL) bool {
 	return c.came != [3]string{to.Path, to.RawPath, to.RawQuery} || to.Opaque != "" || to.Scheme != "" && to != &c.to
 }
 
-// handOn makes the request what the middleware has made of it.
-func (c *call) handOn() {
+// handOn applies the middleware's changes to the request. It returns a reply if
+// the request cannot be sent.
+func (c *call) handOn() (reply *filter.Reply) {
+	defer c.m.recoverTo(&reply) // The body is the middleware's code.
 	h, q := c.x.Request, c.passed
 	consult.SetPseudo(h, ":method", q.Method)
 	consult.SetPseudo(h, ":authority", q.Host)
@@ -114,13 +119,38 @@ func (c *call) handOn() {
 			h.Fields.Del(header.ContentLength)
 		}
 		if c.body == nil { // it had none
-			if all, err := io.ReadAll(io.LimitReader(b, maxOwnAnswer)); err == nil {
-				c.x.SetBody(all)
-				h.Fields.Set(header.ContentLength, strconv.Itoa(len(all)))
-			}
-			return
+			return c.setBody(b)
 		}
+		c.body.forwarded.Store(true)
 		c.x.GiveBody(&given{ReadCloser: b, call: c, from: c.body.take()})
+	}
+	return nil
+}
+
+// setBody gives a body to a request that had none.
+func (c *call) setBody(r io.Reader) *filter.Reply {
+	all, err := io.ReadAll(io.LimitReader(r, int64(c.ownLimit)+1))
+	switch {
+	case err != nil:
+		return &filter.Reply{
+			Status: http.StatusInternalServerError, Details: "extension_aborted", Cause: failures.FilterFailed,
+			Why: "failed to read the request body from extension " + c.m.called + ": " + err.Error(),
+		}
+	case len(all) > c.ownLimit:
+		return new(consult.BodyTooLarge(false, c.ownLimit, "extension "+c.m.called))
+	case !c.hold(cap(all)):
+		return new(c.m.outOfMemory())
+	}
+	c.x.SetBody(all)
+	c.x.Request.Fields.Set(header.ContentLength, strconv.Itoa(len(all)))
+	return nil
+}
+
+// recoverTo is deferred, and turns a panic into the reply for it.
+func (p *plugin) recoverTo(reply **filter.Reply) {
+	if v := recover(); v != nil {
+		p.logPanic(&mishap{v, debug.Stack()})
+		*reply = new(p.panicked())
 	}
 }
 
@@ -129,6 +159,9 @@ type requestBody struct {
 	call *call
 	from filter.Source
 	left bool // the request has gone on without its being taken
+	// forwarded is set when the request goes upstream. The middleware presumably
+	// keeps what it reads before that, and streams the rest.
+	forwarded atomic.Bool
 }
 
 // take takes the body out of the request. nil: it is too late for that.
@@ -155,7 +188,11 @@ func (b *requestBody) Read(p []byte) (int, error) {
 	if from == nil {
 		return 0, http.ErrBodyReadAfterClose
 	}
-	return from.Read(p)
+	n, err := from.Read(p)
+	if !b.forwarded.Load() && !b.call.hold(2*n) { // A growing buffer has up to twice the size.
+		return 0, filter.ErrNoMemory
+	}
+	return n, err
 }
 
 // Close implements io.Closer. The proxy ends the body.
@@ -170,7 +207,10 @@ type given struct {
 
 // Read gives the client the answer that a reader of the middleware's writes when it does not like the body.
 func (g *given) Read(p []byte) (int, error) {
-	n, err := g.ReadCloser.Read(p)
+	n, panicked, err := g.read(p)
+	if panicked != nil {
+		return 0, panicked
+	}
 	if _, long := errors.AsType[*http.MaxBytesError](err); long {
 		return n, new(consult.TooLong("the request body exceeds a limit set by an extension"))
 	}
@@ -181,6 +221,12 @@ func (g *given) Read(p []byte) (int, error) {
 		return 0, new(c.ownAnswer())
 	}
 	return n, err
+}
+
+func (g *given) read(p []byte) (n int, panicked *filter.Reply, err error) {
+	defer g.call.m.recoverTo(&panicked)
+	n, err = g.ReadCloser.Read(p)
+	return n, nil, err
 }
 
 func (g *given) Buffered() (int, bool)   { return 0, false }

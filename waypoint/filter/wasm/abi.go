@@ -61,7 +61,7 @@ func functions() map[string]function {
 		"proxy_get_configuration":        {"oo", func(in *instance, a []uint64) result { return give(in, in.config, a[0], a[1]) }},
 		"proxy_get_status":               {"ooo", callStatus},
 		"proxy_set_effective_context":    {"i", setEffective},
-		"proxy_done":                     {"", func(*instance, []uint64) result { return statusOK }},
+		"proxy_done":                     {"", pluginDone},
 		"proxy_call_foreign_function":    {"pliioo", foreign},
 		"proxy_continue_request":         {"", func(in *instance, _ []uint64) result { return goOn(in, []uint64{request}) }},
 		"proxy_continue_response":        {"", func(in *instance, _ []uint64) result { return goOn(in, []uint64{response}) }},
@@ -118,7 +118,7 @@ func link(r wazero.Runtime, code wazero.CompiledModule) error {
 			in, _ := ctx.Value(instanceKey{}).(*instance)
 			in.spend(callCost)
 			got := statusInvalidMemoryAccess
-			if k.takes(in, stack) {
+			if in.memory != nil && k.takes(in, stack) { // A start function runs before memory is set.
 				got = k.call(in, stack)
 			}
 			if results > 0 {
@@ -158,7 +158,7 @@ func give[T string | []byte](in *instance, b T, atAt, lengthAt uint64) result {
 	if length > 0 {
 		in.size[0] = uint64(length)
 		if err := in.alloc.CallWithStack(in, in.size[:]); err != nil {
-			return statusInternalFailure
+			panic(err) // The allocator has trapped, so the callback must not continue.
 		}
 		at = uint32(in.size[0]) //nolint:gosec // the upper half means nothing
 	}

@@ -70,6 +70,8 @@ func setBuffer(in *instance, a []uint64) result {
 		return statusNotFound
 	case !body:
 		return statusBadArgument
+	case !in.current.sides[a[0]].memory.Resize(max(cap(*b), (len(*b)+len(data))/4*5)):
+		return in.exceeded("buffered data")
 	case start == 0:
 		rest := (*b)[min(length, uint64(len(*b))):]
 		in.spend(len(rest))

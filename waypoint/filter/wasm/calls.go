@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"strings"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
@@ -19,6 +21,10 @@ const (
 	maxCalls  = 1000
 	callLimit = 15 * time.Second
 )
+
+// minCallBody is the size of a call's response that is accepted even if the
+// request's buffer limit is lower.
+const minCallBody = 4 << 20
 
 // answer is what a call has brought.
 type answer struct {
@@ -40,18 +46,24 @@ func callStatus(in *instance, a []uint64) result {
 	return give(in, now.text, a[1], a[2])
 }
 
-// start makes a call on a goroutine of its own, for so long at most (0: any time), and gives the plugin its number. d is that of a gRPC call, which the plugin may take back.
-func (in *instance) start(d *dialogue, limit time.Duration, tokenAt uint64, call func(ctx context.Context, token uint64)) result {
+// start runs call on a new goroutine, and writes its token to tokenAt. The call
+// is canceled after limit, unless that is 0. size is the number of bytes that it
+// holds. d is set for a gRPC call, which the plugin can cancel.
+func (in *instance) start(
+	d *dialogue, limit time.Duration, size int, tokenAt uint64, call func(ctx context.Context, token uint64),
+) result {
 	p := in.p
-	if p.underway.Add(1) > maxCalls {
-		p.underway.Add(-1)
-		return statusInternalFailure
+	if p.underway.Load() >= maxCalls {
+		return in.exceeded("concurrent calls")
 	}
 	token := p.tokens.Add(1)
 	if got := in.put32(tokenAt, token); got != statusOK {
-		p.underway.Add(-1)
 		return got
 	}
+	if !p.h.Budget.Hold(int64(size)) {
+		return in.exceeded("buffered data")
+	}
+	p.underway.Add(1)
 	var ctx context.Context
 	var cancel context.CancelFunc
 	if limit > 0 {
@@ -63,6 +75,7 @@ func (in *instance) start(d *dialogue, limit time.Duration, tokenAt uint64, call
 		d.cancel, in.dialogues[uint64(token)] = cancel, d
 	}
 	go func() {
+		defer p.h.Budget.Release(int64(size))
 		defer p.underway.Add(-1)
 		defer cancel()
 		call(ctx, uint64(token))
@@ -82,7 +95,7 @@ func httpCall(in *instance, a []uint64) result {
 	if !ok || clusters == nil || clusters.Get(cluster) == nil || int32(a[8]) < 0 { //nolint:gosec // it is an i32
 		return statusBadArgument
 	}
-	q := &message.Head{Scheme: "http"}
+	q, hasAuthority := &message.Head{Scheme: "http"}, false
 	for _, h := range headers {
 		key := strings.ToLower(h[0])
 		switch {
@@ -91,20 +104,30 @@ func httpCall(in *instance, a []uint64) result {
 		case key == ":path":
 			q.Path = h[1]
 		case key == ":authority", key == "host":
-			q.Authority = h[1]
+			q.Authority, hasAuthority = h[1], true // As in Envoy, it may be empty.
 		case consult.Sendable(key, h[1]):
 			q.Fields.Append(key, h[1])
 		}
 	}
-	if q.Method == "" || q.Path == "" || q.Authority == "" || !consult.Valid(q.Method, q.Path+q.Authority) {
+	if q.Method == "" || q.Path == "" || !hasAuthority || !consult.Valid(q.Method, q.Path+q.Authority) {
 		return statusBadArgument
 	}
-	if s := in.current; s != nil && s.here {
+	// A request needs a host, so an empty one becomes the last part of the cluster's name.
+	q.Authority = cmp.Or(q.Authority, cluster[strings.LastIndexByte(cluster, '|')+1:])
+	s, maxBody := in.current, minCallBody
+	if s != nil && s.here {
 		s.x.Trace(q)
+		maxBody = max(maxBody, s.x.BodyLimit())
 	}
 	body := bytes.Clone(in.bytes(a[4], a[5]))
-	return in.start(nil, limitOf(a[8]), a[9], func(ctx context.Context, token uint64) {
-		head, text, err := rpc.Do(ctx, clusters, cluster, q, body)
+	return in.start(nil, limitOf(a[8]), len(body)+int(a[3]), a[9], func(ctx context.Context, token uint64) { //nolint:gosec // It has 32 bits.
+		memory := filter.NewReservation(in.p.h.Budget)
+		defer memory.Close()
+		head, text, err := rpc.DoLimited(ctx, clusters, cluster, q, body, rpc.BodyLimit{Bytes: maxBody, Reserve: memory.Grow})
+		if (errors.Is(err, rpc.ErrResponseTooLarge) || errors.Is(err, rpc.ErrNoMemory)) && in.back() {
+			s.exceeded("the response to an HTTP call")
+			in.leave()
+		}
 		if err != nil && ctx.Err() != nil { // Envoy's client answers itself when time is over
 			head, text = &message.Head{Status: http.StatusGatewayTimeout}, []byte("upstream request timeout")
 		} else if err != nil {

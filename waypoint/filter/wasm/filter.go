@@ -1,17 +1,19 @@
-// Package wasm runs plugins that people attach to waypoints: by WasmPlugin, TrafficExtension, or EnvoyFilter.
+// Package wasm runs the plugins that a WasmPlugin, a TrafficExtension or an
+// EnvoyFilter attaches to a waypoint.
 //
-// What it does: fetches a plugin's module as Istio's agent does for Envoy (package fetch), and calls it with each request and its answer (proxy-wasm, ABI 0.1.0 to
-// 0.2.1), on wazero. A plugin that computes without end, or takes all of its memory, ends with its request; see package meter. An image
-// oci://gowaypoint.invalid/NAME is a filter in Go that the program has compiled in (package extend).
+// It fetches a module as Istio's agent does (package fetch), adds limits to its
+// code (package meter), and runs it on wazero with Proxy-Wasm ABI 0.1.0 to 0.2.1.
+// The image oci://gowaypoint.invalid/NAME selects a Go filter that is compiled
+// into the binary instead (package extension).
 //
-// A plugin that cannot be had or run obeys its failure policy: with FAIL_OPEN requests pass without it, otherwise nobody does. While a new version is being
-// fetched the old one serves. A push with a plugin that was not there before waits for it, for 20 seconds at most.
+// Modules are fetched, compiled and started in the background. Meanwhile, the
+// filter reports a [filter.Pending], and its chain keeps its previous version.
+// If a plugin cannot be loaded or traps, its failure policy applies. If it
+// exceeds one of the proxy's limits, the request fails regardless of the policy.
+// Network plugins do not run, and reject connections unless they are FAIL_OPEN.
 //
-// Configured by: envoy.extensions.filters.http.wasm.v3.Wasm (config.name, root_id, configuration, failure_policy, fail_open; of vm_config: vm_id, code, configuration,
-// environment_variables). Refuses: network plugins (envoy.extensions.filters.network.wasm.v3.Wasm) whose policy is not FAIL_OPEN. Notes: plugins that requests pass
-// without, and functions that a plugin has called in vain.
-//
-// Writes: whatever the plugin does; answers with its own details; 503 with details wasm_fail_stream and wasm_close_stream; the counter wasm.failed; counters wasmcustom.*.
+// The filter responds with 503 and the details wasm_fail_stream, wasm_close_stream
+// or overload. It writes the counters wasm.failed and wasmcustom.*.
 //
 // It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package wasm
@@ -22,7 +24,6 @@ import (
 	"fmt"
 	"runtime"
 	"strings"
-	"weak"
 
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
@@ -74,9 +75,8 @@ func (h *host) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, error)
 		return nil, err
 	}
 	key := name + "\x00" + string(config)
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if f := h.filters[key].Value(); f != nil {
+	// A running plugin does not depend on its file or registry any more.
+	if f := h.filters.Find(key); f != nil {
 		return f, nil
 	}
 	source, inline, err := h.source(c.GetVmConfig())
@@ -89,50 +89,31 @@ func (h *host) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, error)
 	l := h.load(called(name, c), source, inline, c.GetVmConfig())
 	tries, got := l.tries.Load(), l.state.Load()
 	pending := &filter.Pending{What: "the module of plugin " + called(name, c), Over: func() bool { return l.tries.Load() != tries }}
-	last := h.last[name].Value()
 	switch {
-	case got == nil && last != nil:
-		return &bridge{last, pending}, nil
 	case got == nil:
 		pending.Holds = true
 		return nil, &waitError{errors.New("the module is still being fetched"), pending}
 	case got.err != nil:
 		return nil, &waitError{fmt.Errorf("failed to fetch the module: %w", got.err), pending}
 	}
-	p, err := newPlugin(h, got.module, called(name, c), c)
-	if err != nil {
-		return nil, err
-	}
-	f := &httpFilter{Named: filter.Named(name), plugin: p, open: failsOpen(c), loading: l}
-	runtime.AddCleanup(f, (*plugin).end, p)
-	for key, old := range h.filters {
-		if old.Value() == nil {
-			delete(h.filters, key)
+	f, err := h.start(startupKey{key, got.module}, called(name, c), func(s *startup) (filter.HTTP, error) {
+		p, err := newPlugin(h, got.module, called(name, c), c)
+		if err != nil {
+			return nil, err
 		}
+		f := &httpFilter{Named: filter.Named(name), plugin: p, open: failsOpen(c), startup: s, loading: l}
+		runtime.AddCleanup(f, (*plugin).end, p)
+		return f, nil
+	})
+	if running, ok := f.(*httpFilter); ok {
+		return h.filters.Get(key, func() (*httpFilter, error) { return running, nil })
 	}
-	h.filters[key], h.last[name] = weak.Make(f), weak.Make(f)
-	return f, nil
-}
-
-// waitError is why there is no filter yet.
-type waitError struct {
-	error
-	pending *filter.Pending
-}
-
-func (e *waitError) Unwrap() error            { return e.error }
-func (e *waitError) Pending() *filter.Pending { return e.pending }
-
-// bridge is the plugin from before, which serves while the module of the new one is being fetched.
-type bridge struct {
-	*httpFilter
-	pending *filter.Pending
-}
-
-func (b *bridge) Pending() *filter.Pending { return b.pending }
-
-func (b *bridge) Notes() []string {
-	return append(b.httpFilter.Notes(), "the previous version of the plugin stays active while the new module is being fetched")
+	if waits, ok := errors.AsType[*waitError](err); ok {
+		// The module stays loaded for as long as the chain waits for the plugin.
+		over := waits.pending.Over
+		waits.pending.Over = func() bool { return over() || pending.Over() }
+	}
+	return nil, err
 }
 
 // httpFilter is a plugin's place in chains.
@@ -142,6 +123,7 @@ type httpFilter struct {
 	open   bool
 	// loading keeps the module known for as long as it is used: another configuration of the plugin needs no registry.
 	loading *loading
+	startup *startup
 }
 
 // Notes are the functions that the plugin has called in vain.
@@ -176,7 +158,16 @@ func (h *host) extension(name, extension string, plugin *wasmv3.PluginConfig) (f
 	var names []string
 	for _, e := range h.Extensions {
 		if e.Name() == extension {
-			return fromprogram.New(name, extension, e, []byte(config.GetValue()), h.Log)
+			// The key omits the resource version, so that only a change of pluginConfig
+			// resets the filter's state.
+			key := startupKey{config: strings.Join([]string{name, plugin.GetName(), extension, config.GetValue()}, "\x00")}
+			return h.start(key, called(name, plugin), func(s *startup) (filter.HTTP, error) {
+				f, err := fromprogram.New(name, extension, e, []byte(config.GetValue()), h.Log)
+				if err == nil {
+					fromprogram.Retain(f, s)
+				}
+				return f, err
+			})
 		}
 		names = append(names, e.Name())
 	}

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
@@ -24,6 +25,7 @@ type dialogue struct {
 	cancel context.CancelFunc
 	out    chan said // of a stream; nil: the only message has been sent
 	unsent atomic.Int64
+	memory *filter.Reservation // for unsent
 }
 
 // said is what a plugin sends on a stream: a message, the end, or both.
@@ -84,7 +86,7 @@ func grpcCall(in *instance, a []uint64) result {
 	if err != nil {
 		return statusBadArgument
 	}
-	return in.start(&dialogue{}, limitOf(a[10]), a[11], func(ctx context.Context, token uint64) {
+	return in.start(&dialogue{}, limitOf(a[10]), 2*proto.Size(question), a[11], func(ctx context.Context, token uint64) {
 		body, err := receive(func(out proto.Message) error { return service.Call(ctx, in.p.h.Clusters, method, question, out, nil) })
 		if err != nil {
 			in.hearEnd(token, ended(ctx, err))
@@ -114,12 +116,13 @@ func grpcStream(in *instance, a []uint64) result {
 	if got != statusOK {
 		return got
 	}
-	d := &dialogue{out: make(chan said, maxSaid)}
-	return in.start(d, 0, a[8], func(ctx context.Context, token uint64) { in.converse(ctx, service, method, token, d) })
+	d := &dialogue{out: make(chan said, maxSaid), memory: filter.NewReservation(in.p.h.Budget)}
+	return in.start(d, 0, 0, a[8], func(ctx context.Context, token uint64) { in.converse(ctx, service, method, token, d) })
 }
 
 // converse sends what the plugin says on a stream, until that ends.
 func (in *instance) converse(ctx context.Context, service *rpc.Service, method string, token uint64, d *dialogue) {
+	defer d.memory.Close()
 	stream, err := service.Open(ctx, in.p.h.Clusters, method, nil, nil)
 	if err != nil {
 		in.hearEnd(token, ended(ctx, err))
@@ -140,6 +143,7 @@ func (in *instance) converse(ctx context.Context, service *rpc.Service, method s
 			if s.message != nil {
 				_ = stream.Send(s.message) // what goes wrong shows to listen
 				d.unsent.Add(-s.length)
+				d.memory.Grow(-int(s.length))
 			}
 			if s.last {
 				_ = stream.CloseSend() // likewise
@@ -181,19 +185,15 @@ func (in *instance) hearEnd(token uint64, a *answer) {
 	in.hear(token, true, a, onGRPCClose, uint64(a.status))
 }
 
-// say is proxy_grpc_send, or with nothing to send proxy_grpc_close.
-func (d *dialogue) say(s said) result {
-	if d.unsent.Add(s.length) > maxUnsent {
-		d.unsent.Add(-s.length)
-		return statusInternalFailure
+// say queues a message or the end of the stream.
+func (d *dialogue) say(in *instance, s said) result {
+	// Only the plugin adds to the queue, so it cannot fill up after this check.
+	if len(d.out) == cap(d.out) || d.unsent.Load()+s.length > maxUnsent || !d.memory.Grow(int(s.length)) {
+		return in.exceeded("unsent gRPC messages")
 	}
-	select {
-	case d.out <- s:
-		return statusOK
-	default:
-		d.unsent.Add(-s.length)
-		return statusInternalFailure
-	}
+	d.unsent.Add(s.length)
+	d.out <- s
+	return statusOK
 }
 
 func grpcSend(in *instance, a []uint64) result {
@@ -209,12 +209,12 @@ func grpcSend(in *instance, a []uint64) result {
 	if err != nil {
 		return statusBadArgument
 	}
-	return d.say(said{message: m, length: int64(len(b)), last: a[3] != 0})
+	return d.say(in, said{message: m, length: int64(len(b)), last: a[3] != 0})
 }
 
 func grpcClose(in *instance, a []uint64) result {
 	if d := in.dialogues[a[0]]; d != nil && d.out != nil {
-		return d.say(said{last: true})
+		return d.say(in, said{last: true})
 	}
 	return grpcCancel(in, a)
 }

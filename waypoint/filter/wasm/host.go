@@ -2,9 +2,8 @@ package wasm
 
 import (
 	"log/slog"
-	"sync"
+	"sync/atomic"
 	"time"
-	"weak"
 
 	"github.com/gowaypoint/gowaypoint/extend"
 	"github.com/gowaypoint/gowaypoint/telemetry/cel"
@@ -13,6 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/callerlimit"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/wasm/fetch"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
 
 // Options are what plugins take from the program.
@@ -31,6 +31,11 @@ type Options struct {
 	Secrets *Secrets
 	// Fetch gets modules.
 	Fetch *fetch.Fetcher
+	// MemoryLimit returns the current memory limit of the process in bytes. If it
+	// is nil or returns 0, a limit of 1 GiB is assumed.
+	MemoryLimit func() int64
+	// Budget limits the memory of the plugins' calls. If it is nil, there is no limit.
+	Budget *h2.Budget
 	// Offline: nothing is fetched, and plugins count as being there.
 	Offline bool
 	// Changed is called, from any goroutine, when a filter that waited for its module is to be compiled again. nil: nobody does that.
@@ -47,9 +52,11 @@ type host struct {
 	custom  custom
 	pause   time.Duration // before a module is fetched again that could not be had
 
-	mu      sync.Mutex
-	filters map[string]weak.Pointer[httpFilter] // by name and configuration
-	last    map[string]weak.Pointer[httpFilter] // that has worked, by name
+	memory *memoryPool
+
+	filters  filter.Shared[string, httpFilter] // running plugins, by name and configuration
+	startups filter.Shared[startupKey, startup]
+	starting atomic.Int32 // how many startups are in their first attempt
 }
 
 func newHost(o Options) *host {
@@ -62,7 +69,7 @@ func newHost(o Options) *host {
 	if o.Fetch == nil {
 		o.Fetch = &fetch.Fetcher{}
 	}
-	return &host{Options: o, pause: firstPause, filters: map[string]weak.Pointer[httpFilter]{}, last: map[string]weak.Pointer[httpFilter]{}}
+	return &host{Options: o, pause: firstPause, memory: newMemoryPool(o.MemoryLimit)}
 }
 
 func (h *host) changed() {

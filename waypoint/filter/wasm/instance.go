@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tetratelabs/wazero/api"
+	"github.com/tetratelabs/wazero/experimental"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/wasm/meter"
 )
@@ -58,25 +59,6 @@ var eventNames = [events]string{
 // rootID is the context of the plugin itself, beside those of its requests.
 const rootID = 1
 
-// maxSlices is how much a call may compute, in slices of [meter.Rounds]: about a quarter of a second.
-const maxSlices = 500
-
-// maxWork is how much the host does for a plugin in one call, in bytes that go in or out. The meter sees only the plugin's own code: without this bound, a loop that
-// adds to a body or to the log would take the process's memory long before its slices were used up. It is what an instance's memory holds.
-const maxWork = maxPages << 16
-
-// callCost is what each function of the host counts as by itself: a call may use some 65,000 of them.
-const callCost = 1 << 10
-
-var errTooMuch = errors.New("plugin made too many host calls, possibly in an infinite loop")
-
-// spend counts work of the host's. When that is too much it ends the call: the runtime makes an error of a panic.
-func (in *instance) spend(bytes int) {
-	if in.spent += bytes; in.spent > maxWork {
-		panic(errTooMuch)
-	}
-}
-
 // random is where a plugin gets its random bytes from. The runtime's own are the same in every instance, of every pod.
 type random struct{ in *instance }
 
@@ -92,21 +74,29 @@ const patience = 10 * time.Millisecond
 // the host's functions know it.
 type instance struct {
 	context.Context
-	p      *plugin
-	mod    api.Module
-	memory api.Memory
-	slices api.MutableGlobal
-	alloc  api.Function
-	on     [events]api.Function // nil: it has not been called so far. Each takes 12 KB
+	p         *plugin
+	mod       api.Module
+	memory    api.Memory
+	linear    *linearMemory
+	slices    api.MutableGlobal
+	stackSize api.MutableGlobal
+	alloc     api.Function
+	on        [events]api.Function // nil: it has not been called so far. Each takes 12 KB
 
 	gate *gate
 	// broken: a call has failed in the middle, so its memory may be in disorder. Requests that it has go on as their failure policy says.
 	broken atomic.Bool
+	// overLimit is set before broken if one of the proxy's limits was the cause.
+	overLimit atomic.Bool
+	// footprint is the memory that the instance needed to start.
+	footprint int64
 
 	// What follows belongs to who is inside.
 	stack     [8]uint64
-	size      [1]uint64 // of what is to be allocated, and where it is
-	spent     int       // of maxWork, in the call under way
+	size      [1]uint64     // of what is to be allocated, and where it is
+	workLeft  int           // for the current call; see maxWork
+	starting  bool          // the start-up limits apply
+	done      chan struct{} // closed by proxy_done; nil unless the host waits for that
 	lastID    uint32
 	streams   map[uint32]*stream
 	current   *stream              // that the plugin means: that of the event under way, unless it has chosen another; nil: itself
@@ -139,12 +129,18 @@ func newInstance(p *plugin) (*instance, error) {
 }
 
 func (in *instance) load() error {
-	mod, err := in.p.module.runtime.InstantiateModule(in, in.p.module.code, in.p.moduleConfig().WithRandSource(random{in}))
+	var err error
+	if in.linear, err = newLinearMemory(in.p.h.memory, in.p.module.size); err != nil {
+		return err
+	}
+	in.starting, in.workLeft = true, startupWork
+	mod, err := in.p.module.runtime.InstantiateModule(experimental.WithMemoryAllocator(in, in.linear), in.p.module.code, in.p.moduleConfig().WithRandSource(random{in}))
 	if err != nil {
 		return in.explain(err)
 	}
 	in.mod, in.memory = mod, mod.Memory()
 	in.slices, _ = mod.ExportedGlobal(meter.Slices).(api.MutableGlobal)
+	in.stackSize, _ = mod.ExportedGlobal(meter.Stack).(api.MutableGlobal)
 	for _, name := range []string{"proxy_on_memory_allocate", "malloc"} {
 		if in.alloc == nil {
 			in.alloc = mod.ExportedFunction(name)
@@ -153,11 +149,14 @@ func (in *instance) load() error {
 	if in.slices == nil || in.memory == nil || in.alloc == nil {
 		return errors.New("not a Proxy-Wasm module: it does not export proxy_on_memory_allocate")
 	}
-	defer func() { in.on[onVMStart], in.on[onConfigure] = nil, nil }() // once is all
-	return in.begin()
+	err = in.begin()
+	in.on[onVMStart], in.on[onConfigure] = nil, nil // They are not called again.
+	in.starting, in.footprint = false, in.linear.reserved
+	return err
 }
 
-// spoil ends the instance, which the caller is inside of. The runtime would keep its memory otherwise. Requests that wait for it are told.
+// spoil terminates the instance, frees its memory, and wakes the requests that
+// wait for it. The caller must be inside the instance.
 func (in *instance) spoil() {
 	in.broken.Store(true)
 	for _, s := range in.streams {
@@ -166,20 +165,82 @@ func (in *instance) spoil() {
 	for _, d := range in.dialogues {
 		d.cancel()
 	}
+	in.tick(0)
 	if in.mod != nil {
-		_ = in.mod.Close(in) // why it ends is known
+		_ = in.mod.Close(in) // The cause of the termination is already known.
 	}
+	if in.linear != nil {
+		in.linear.release()
+	}
+	// Long-lived requests may still point to the instance.
+	clear(in.streams)
+	clear(in.on[:])
+	in.mod, in.memory, in.alloc, in.slices, in.stackSize = nil, nil, nil, nil, nil
+}
+
+// lost returns the error for a request whose instance has terminated.
+func (in *instance) lost() error {
+	if in.overLimit.Load() {
+		return limitError("the plugin instance exceeded a limit and lost the request's state")
+	}
+	return errBroken
+}
+
+// shutdownTimeout is how long a plugin can delay its shutdown.
+const shutdownTimeout = 30 * time.Second
+
+// shutDown terminates an instance of a plugin that is no longer configured. If
+// proxy_on_done returns false, the plugin's timer and calls keep running until it
+// calls proxy_done, for example after it has flushed its telemetry.
+func (in *instance) shutDown() {
+	if !in.back() {
+		return
+	}
+	done := make(chan struct{})
+	in.done = done
+	finished, err := in.run(nil, onDone, rootID)
+	if err == nil && finished == 0 && in.p.module.has[onDone] {
+		in.leave()
+		select {
+		case <-done:
+		case <-time.After(shutdownTimeout):
+		}
+		in.gate.enter()
+	}
+	defer in.leave()
+	if !in.broken.Load() {
+		_, err = in.run(nil, onDelete, rootID)
+	}
+	if err != nil {
+		in.p.mistake(err)
+	}
+	in.spoil()
+}
+
+// pluginDone implements proxy_done. As in Envoy, only the root context can delay
+// its end.
+func pluginDone(in *instance, _ []uint64) result {
+	if in.done == nil || in.current != nil {
+		return statusNotFound
+	}
+	close(in.done)
+	in.done = nil
+	return statusOK
 }
 
 // begin runs what comes before the first request.
 func (in *instance) begin() error {
-	for _, name := range []string{"_initialize", "_start"} {
+	entryPoints := []string{"_start"}
+	if in.mod.ExportedFunction("_initialize") != nil {
+		entryPoints = []string{"_initialize", "main"}
+	}
+	for _, name := range entryPoints {
 		if f := in.mod.ExportedFunction(name); f != nil {
-			in.slices.Set(4 * maxSlices) // a language's runtime may have much to do
-			if _, err := f.Call(in); err != nil {
+			in.allow(meter.StartupSlices, startupWork)
+			args := make([]uint64, len(f.Definition().ParamTypes())) // argc and argv are 0.
+			if _, err := f.Call(in, args...); err != nil {
 				return in.explain(err)
 			}
-			break
 		}
 	}
 	if _, err := in.run(nil, onContextCreate, rootID, 0); err != nil {
@@ -202,34 +263,55 @@ func (in *instance) begin() error {
 func (in *instance) run(s *stream, e event, args ...uint64) (uint32, error) {
 	f := in.on[e]
 	if f == nil {
+		if in.broken.Load() {
+			return 0, in.lost()
+		}
 		if !in.p.module.has[e] {
 			return 0, nil
 		}
 		f = in.mod.ExportedFunction(eventNames[e])
 		in.on[e] = f
 	}
-	in.slices.Set(maxSlices)
-	in.spent = 0
+	switch {
+	case in.starting:
+		in.allow(meter.StartupSlices, startupWork)
+	case s != nil:
+		in.allow(maxSlices+min(s.bodyBytes/bytesPerSlice, maxBodySlices), maxWork+4*s.bodyBytes)
+	default:
+		in.allow(maxSlices, maxWork)
+	}
 	in.current = s
 	copy(in.stack[:], args)
 	err := f.CallWithStack(in, in.stack[:])
 	in.current = nil
 	if err != nil {
 		err = in.explain(err)
+		in.overLimit.Store(isLimit(err))
 		in.spoil()
 		return 0, err
 	}
 	return uint32(in.stack[0]), nil //nolint:gosec // the upper half means nothing
 }
 
-// explain says in one line why a module has stopped.
+// explain turns the error of a call into a single line that names its cause.
 func (in *instance) explain(err error) error {
-	if errors.Is(err, errTooMuch) {
-		return errTooMuch
+	if limit, ok := errors.AsType[limitError](err); ok {
+		return limit
+	}
+	if short, ok := errors.AsType[*memoryError](err); ok {
+		return short
 	}
 	text, _, _ := strings.Cut(err.Error(), "\n")
-	if in.slices != nil && int32(in.slices.Get()) <= 0 { //nolint:gosec // it is an i32
-		return fmt.Errorf("plugin exceeded its execution limit, possibly in an infinite loop (%s)", text)
+	if in.slices == nil {
+		return errors.New(text)
+	}
+	switch left := int32(in.slices.Get()); { //nolint:gosec // It is an i32.
+	case left == meter.StackExceeded:
+		return limitError("plugin exceeded its call stack limit, possibly in an infinite recursion")
+	case left == meter.TableExceeded:
+		return limitError("plugin exceeded its table size limit")
+	case left <= 0:
+		return limitError(fmt.Sprintf("plugin exceeded its execution limit, possibly in an infinite loop (%s)", text))
 	}
 	return errors.New(text)
 }
@@ -287,8 +369,6 @@ func (in *instance) tick(every time.Duration) {
 		defer t.Stop()
 		for !in.broken.Load() {
 			select {
-			case <-in.p.over:
-				return
 			case <-ours:
 				return
 			case <-t.C:

@@ -35,6 +35,7 @@ func TestInstanceBreaksUnderWaitingRequest(t *testing.T) {
 		runtime.Gosched()
 		in = inside(t, f)
 	}
+	mod := in.mod
 	in.leave()
 	f.Request(filtertest.New("GET", "/", "x-do: panic"))
 	select {
@@ -45,7 +46,7 @@ func TestInstanceBreaksUnderWaitingRequest(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatal("the request waits for ever")
 	}
-	if !in.mod.IsClosed() {
+	if !mod.IsClosed() {
 		t.Error("the runtime keeps the memory of the broken instance")
 	}
 }

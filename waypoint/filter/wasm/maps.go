@@ -101,6 +101,9 @@ func setPairs(in *instance, a []uint64) result {
 	if !ok {
 		return statusBadArgument
 	}
+	if !in.keep(int(a[2])) { //nolint:gosec // It has 32 bits.
+		return statusInternalFailure
+	}
 	length, had := m.Fields.First(header.ContentLength)
 	m.Fields.DelFunc(func(f *header.Field) bool { return !consult.Framing(f.Name) || f.Name == "content-length" })
 	for _, p := range list {
@@ -122,6 +125,9 @@ func changeValue(in *instance, a []uint64, add bool) result {
 	m, ok := changed(in, a[0])
 	if !ok {
 		return statusBadArgument
+	}
+	if !in.keep(len(name) + len(value)) {
+		return statusInternalFailure
 	}
 	if name == "content-length" {
 		m.Del(name)

@@ -1,6 +1,7 @@
 package wasm
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -15,7 +16,6 @@ import (
 	"weak"
 
 	"github.com/tetratelabs/wazero"
-	"github.com/tetratelabs/wazero/experimental"
 	"github.com/tetratelabs/wazero/imports/wasi_snapshot_preview1"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/wasm/fetch"
@@ -24,34 +24,60 @@ import (
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
 )
 
-// maxPages is how much memory an instance may have, in pages of 64 KiB: 64 MiB.
-const maxPages = 1 << 10
-
 // module is a compiled module. All plugins with the same source share it.
 type module struct {
 	runtime wazero.Runtime
 	code    wazero.CompiledModule
 	old     bool // ABI 0.1.0: a header that is not there is empty text
 	has     [events]bool
+	size    meter.Size
 
 	missed sync.Map // functions that it has called and that are not here
 	misses atomic.Int32
 }
 
-// compileModule makes machine code of a module.
-func compileModule(bytes []byte) (*module, error) {
+// compileWithinLimit compiles a module if the pool has enough memory for that.
+func compileWithinLimit(pool *memoryPool, bytes []byte) (m *module, err error) {
+	size, err := meter.Measure(bytes)
+	if err != nil {
+		return nil, err
+	}
+	peak, retained := compileCost(len(bytes), size)
+	what := fmt.Sprintf("compiling this module of %.1f MiB", float64(len(bytes))/(1<<20))
+	if short := pool.borrow(what, peak, func() { m, err = compileModule(bytes) }); short != nil {
+		return nil, short
+	}
+	if err == nil {
+		err = pool.reserve("the compiled module", retained, 0)
+	}
+	if err != nil {
+		return nil, err
+	}
+	m.size = size
+	runtime.AddCleanup(m, pool.release, retained)
+	return m, nil
+}
+
+// compileModule compiles a module to machine code. It uses a single goroutine,
+// which leaves the other CPUs to requests and lets it recover from a panic.
+func compileModule(bytes []byte) (_ *module, err error) {
+	defer func() {
+		if v := recover(); v != nil {
+			err = fmt.Errorf("failed to compile the module: %v", v)
+		}
+	}()
 	metered, err := meter.Meter(bytes)
 	if err != nil {
 		return nil, err
 	}
 	ctx := context.Background()
-	m := &module{runtime: wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfig().WithMemoryLimitPages(maxPages))}
+	m := &module{runtime: wazero.NewRuntime(ctx)}
 	fail := func(err error) (*module, error) {
 		_ = m.runtime.Close(ctx) // what went wrong before is better
 		text, _, _ := strings.Cut(err.Error(), "\n")
 		return nil, errors.New(text)
 	}
-	if m.code, err = m.runtime.CompileModule(experimental.WithCompilationWorkers(ctx, runtime.GOMAXPROCS(0)), metered); err != nil {
+	if m.code, err = m.runtime.CompileModule(ctx, metered); err != nil {
 		return fail(err)
 	}
 	version := ""
@@ -112,7 +138,7 @@ func (h *host) source(c *wasmv3.VmConfig) (s fetch.Source, inline []byte, err er
 	case local.GetInlineString() != "":
 		return s, []byte(local.GetInlineString()), nil
 	case local.GetFilename() != "":
-		if inline, err = readFile(local.GetFilename()); err != nil {
+		if inline, err = readFile(local.GetFilename(), h.maxModuleBytes()); err != nil {
 			err = fmt.Errorf("failed to read the module: %w", err)
 		}
 		return s, inline, err
@@ -132,15 +158,30 @@ func (h *host) source(c *wasmv3.VmConfig) (s fetch.Source, inline []byte, err er
 	return s, nil, nil
 }
 
-func readFile(name string) ([]byte, error) {
+// maxModuleBytes returns the size of the largest module that may be read into
+// memory. A larger one could not be compiled anyway.
+func (h *host) maxModuleBytes() int64 {
+	return min(h.memory.limit()/8, cmp.Or(h.Fetch.MaxBytes, fetch.MaxBytes))
+}
+
+// explainSize adds what to do to an error about the size of a module.
+func explainSize(err error) error {
+	if _, ok := errors.AsType[*fetch.TooLargeError](err); ok {
+		return fmt.Errorf("%w; the limit is one eighth of the waypoint's memory limit, "+
+			"and at most ISTIO_WASM_MAX_BINARY_SIZE_BYTES", err)
+	}
+	return err
+}
+
+func readFile(name string, limit int64) ([]byte, error) {
 	f, err := os.Open(name) //nolint:gosec // the configuration names it
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = f.Close() }()
-	out, err := io.ReadAll(io.LimitReader(f, fetch.MaxBytes+1))
-	if err == nil && len(out) > fetch.MaxBytes {
-		err = fmt.Errorf("%s is larger than %d MiB", name, fetch.MaxBytes>>20)
+	out, err := io.ReadAll(io.LimitReader(f, limit+1))
+	if err == nil && int64(len(out)) > limit {
+		err = explainSize(&fetch.TooLargeError{Limit: limit})
 	}
 	return out, err
 }
@@ -152,7 +193,9 @@ func (h *host) load(name string, s fetch.Source, inline []byte, c *wasmv3.VmConf
 	sum := sha256.Sum256(inline)
 	key := s.URL + "\n" + s.SHA256 + "\n" + string(sum[:]) + "\n" + env[pullSecret] // with another secret the registry may answer otherwise
 	policy := env[forAgent+"WASM_IMAGE_PULL_POLICY"]
-	if always := policy == "Always" || policy != "IfNotPresent" && (strings.HasSuffix(s.URL, ":latest") || !strings.HasPrefix(s.URL, "oci:")); always && s.SHA256 == "" {
+	// As in Istio, the default is IfNotPresent, except for images tagged "latest".
+	latest := strings.HasPrefix(s.URL, "oci:") && strings.HasSuffix(s.URL, ":latest")
+	if always := policy == "Always" || policy != "IfNotPresent" && latest; always && s.SHA256 == "" {
 		key += "\n" + env[forAgent+"WASM_PLUGIN_RESOURCE_VERSION"]
 	}
 	l, _ := h.modules.Get(key, func() (*loading, error) {
@@ -169,30 +212,36 @@ func (h *host) fetch(name string, s fetch.Source, inline []byte, to weak.Pointer
 		began := time.Now()
 		bytes, err := inline, error(nil)
 		if inline == nil {
+			s.MaxBytes = h.maxModuleBytes()
 			bytes, err = h.Fetch.Module(context.Background(), s)
 		}
-		got := &loaded{err: err}
+		got := &loaded{err: explainSize(err)}
 		if err == nil {
-			got.module, got.err = compileModule(bytes)
+			if got.module, got.err = compileWithinLimit(h.memory, bytes); isOutOfMemory(got.err) {
+				reclaim()
+			}
 		}
 		l := to.Value()
 		if l == nil {
 			return
 		}
 		if got.err != nil {
-			h.Log.Error("failed to fetch the Wasm plugin's module", "plugin", name, "url", s.URL, "err", got.err, "again_in", pause)
+			h.Log.Error("failed to fetch the Wasm plugin's module", "plugin", name, "url", fetch.Redact(s.URL), "err", got.err, "again_in", pause)
 		} else {
-			h.Log.Info("fetched the Wasm plugin's module", "plugin", name, "url", s.URL, "bytes", len(bytes), "took", time.Since(began).Round(time.Millisecond))
+			h.Log.Info("fetched the Wasm plugin's module", "plugin", name, "url", fetch.Redact(s.URL), "bytes", len(bytes), "took", time.Since(began).Round(time.Millisecond))
 		}
 		if old := l.state.Swap(got); old == nil || got.err == nil || old.err.Error() != got.err.Error() {
 			l.tries.Add(1)
 			h.changed()
 		}
 		l = nil //nolint:ineffassign,wastedassign // while this goroutine sleeps nobody else may want it
-		if got.err == nil || inline != nil {
+		if got.err == nil || inline != nil && !isOutOfMemory(got.err) {
 			return
 		}
 		time.Sleep(pause)
+		if isOutOfMemory(got.err) {
+			reclaim()
+		}
 		if to.Value() == nil {
 			return
 		}

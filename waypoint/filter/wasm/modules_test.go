@@ -14,6 +14,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/wasm/fetch"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	httpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/wasm/v3"
@@ -71,7 +72,7 @@ func TestRegistryAway(t *testing.T) {
 	for range 3 { // what nobody holds is gone then
 		runtime.GC()
 	}
-	if next, err := c.New("ext", remote(t, server.URL, "two")); err != nil || greeting(next) != "two" || greeting(first) != "one" {
+	if next, err := compiled(t, c, "ext", remote(t, server.URL, "two")); err != nil || greeting(next) != "two" || greeting(first) != "one" {
 		t.Errorf("another configuration: %v", err)
 	}
 	with := func(secret string) *httpv3.Wasm {
@@ -89,8 +90,8 @@ func TestRegistryAway(t *testing.T) {
 	}
 }
 
-// The first version of a plugin is waited for. A later one is fetched while that serves; and so is one that cannot be had, whose failure policy holds, and which is asked
-// for again.
+// A chain waits for each version of a plugin. If the module cannot be fetched,
+// the failure policy applies and the fetch is retried.
 func TestVersions(t *testing.T) {
 	module, err := os.ReadFile("testdata/plugin.wasm")
 	if err != nil {
@@ -119,20 +120,21 @@ func TestVersions(t *testing.T) {
 	if err != nil || greeting(first) != "one" {
 		t.Fatal(err)
 	}
-	if again, err := c.New("ext", remote(t, server.URL+"/first", "two")); err != nil || greeting(again) != "two" {
+	if again, err := compiled(t, c, "ext", remote(t, server.URL+"/first", "two")); err != nil || greeting(again) != "two" {
 		t.Errorf("another configuration of the same module: %v", err)
 	}
 	next, err := c.New("ext", remote(t, server.URL+"/slow", "three"))
-	if err != nil || greeting(next) != "two" || !strings.Contains(strings.Join(filtertest.Notes(next), ""), "is being fetched") {
-		t.Errorf("%v: while a version is fetched the last one does not serve", err)
+	fetching, ok := errors.AsType[*waitError](err)
+	if !ok {
+		t.Fatalf("got %v, %v while the module is being fetched, want an error that makes the chain wait", next, err)
 	}
-	waits := next.(*bridge).Pending()
-	if waits.Holds || waits.Over() {
+	waits := fetching.pending
+	if !waits.Holds || waits.Over() {
 		t.Errorf("%+v", waits)
 	}
 	close(open)
 	within(t, "the new version", waits.Over)
-	if next, err = c.New("ext", remote(t, server.URL+"/slow", "three")); err != nil || greeting(next) != "three" {
+	if next, err = compiled(t, c, "ext", remote(t, server.URL+"/slow", "three")); err != nil || greeting(next) != "three" {
 		t.Error(err)
 	}
 
@@ -148,10 +150,48 @@ func TestVersions(t *testing.T) {
 	}
 	there.Store(true)
 	within(t, "the module is there in the end", refused.pending.Over)
-	if f, err := c.New("other", remote(t, server.URL+"/later", "late")); err != nil || greeting(f) != "late" {
+	if f, err := compiled(t, c, "other", remote(t, server.URL+"/later", "late")); err != nil || greeting(f) != "late" {
 		t.Error(err)
 	}
 	if !strings.Contains(log.String(), "plugin=p url="+server.URL+"/later") || changes.Load() == 0 {
 		t.Errorf("%d changes, %s", changes.Load(), log)
+	}
+}
+
+// By default, only an image tagged "latest" is pulled again when its WasmPlugin
+// changes.
+func TestPullPolicy(t *testing.T) {
+	server := httptest.NewServer(http.NotFoundHandler())
+	defer server.Close()
+	host, h := server.Listener.Addr().String(), newHost(Options{})
+	for _, c := range []struct {
+		url, policy string
+		wantPull    bool
+	}{
+		{"http://" + host + "/a.wasm", "", false}, {"http://" + host + "/a.wasm", "Always", true},
+		{"oci://" + host + "/a:1", "", false}, {"oci://" + host + "/a:latest", "", true},
+		{"oci://" + host + "/a:latest", "IfNotPresent", false},
+	} {
+		load := func(version string) *loading {
+			return h.load("p", fetch.Source{URL: c.url}, nil, &wasmv3.VmConfig{EnvironmentVariables: &wasmv3.EnvironmentVariables{
+				KeyValues: map[string]string{
+					forAgent + "WASM_IMAGE_PULL_POLICY": c.policy, forAgent + "WASM_PLUGIN_RESOURCE_VERSION": version,
+				},
+			}})
+		}
+		if got := load("1") != load("2"); got != c.wantPull {
+			t.Errorf("%s with policy %q: pulled again = %t, want %t", c.url, c.policy, got, c.wantPull)
+		}
+	}
+}
+
+func TestLogOmitsCredentials(t *testing.T) {
+	server := httptest.NewServer(http.NotFoundHandler())
+	defer server.Close()
+	host, log := server.Listener.Addr().String(), &text{}
+	c := HTTP(Options{Log: slog.New(slog.NewTextHandler(log, nil))})
+	_, _ = compiled(t, c, "wasm", remote(t, "http://user:made-up@"+host+"/a.wasm?signature=made-up", ""))
+	if got := log.String(); strings.Contains(got, "made-up") || !strings.Contains(got, "url=http://"+host+"/a.wasm ") {
+		t.Errorf("the log has credentials or lacks the URL: %s", got)
 	}
 }

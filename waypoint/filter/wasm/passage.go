@@ -8,16 +8,18 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
-
-// maxHeld is how much of a body a plugin may hold back, in bytes: what Envoy keeps for a filter by default (per_connection_buffer_limit_bytes).
-const maxHeld = 1 << 20
 
 // passage is a body on its way through the plugin.
 type passage struct {
-	s     *stream
-	which int
-	from  filter.Source
+	s      *stream
+	which  int
+	from   filter.Source
+	limit  int                 // on held, in bytes
+	memory *filter.Reservation // for held and out
+	// holdsHeaders is set while the headers wait for the plugin to release the body.
+	holdsHeaders bool
 
 	held     []byte          // the plugin wants to see more first
 	coming   chan arrival    // from who reads meanwhile; nil: nobody does
@@ -33,7 +35,7 @@ type passage struct {
 var _ filter.Source = (*passage)(nil)
 
 func newPassage(s *stream, which int, from filter.Source) *passage {
-	return &passage{s: s, which: which, from: from, gone: make(chan struct{})}
+	return &passage{s: s, which: which, from: from, limit: s.x.BodyLimit(), memory: s.x.Reserve(), gone: make(chan struct{})}
 }
 
 // Read implements [filter.Source].
@@ -42,10 +44,13 @@ func (b *passage) Read(p []byte) (int, error) {
 		if b.over != nil {
 			return 0, b.over
 		}
-		b.next(p)
+		b.next(len(p))
 	}
 	n := copy(p, b.out)
-	b.out = b.out[n:]
+	if b.out = b.out[n:]; len(b.out) == 0 {
+		b.out = nil
+		b.memory.Resize(cap(b.held))
+	}
 	return n, nil
 }
 
@@ -58,11 +63,11 @@ type arrival struct {
 // wait waits for a piece. While the plugin holds something back, it may also let that go on before one comes: then b.out or b.over says so, and ok is false.
 func (b *passage) wait(size int) (a arrival, ok bool) {
 	read := func() arrival {
-		piece := make([]byte, size)
+		piece := make([]byte, min(size, message.LargePiece))
 		n, err := b.from.Read(piece)
 		return arrival{piece[:n], err}
 	}
-	if b.coming == nil && len(b.held) == 0 {
+	if b.coming == nil && len(b.held) == 0 && !b.holdsHeaders {
 		return read(), true
 	}
 	if b.coming == nil {
@@ -75,7 +80,8 @@ func (b *passage) wait(size int) (a arrival, ok bool) {
 			b.coming = nil
 			return a, true
 		case <-b.wake:
-			if b.hear(); len(b.out) > 0 || b.over != nil {
+			held := b.holdsHeaders
+			if b.hear(); len(b.out) > 0 || b.over != nil || held != b.holdsHeaders {
 				return a, false
 			}
 		}
@@ -86,7 +92,7 @@ func (b *passage) wait(size int) (a arrival, ok bool) {
 func (b *passage) hear() {
 	s := b.s
 	if !s.in.back() {
-		b.over = b.failed(errBroken)
+		b.over = b.failed(s.in.lost())
 		return
 	}
 	defer s.in.leave()
@@ -102,9 +108,9 @@ func (b *passage) hear() {
 	}
 }
 
-// next takes a piece, of at most the length of p, and shows it to the plugin.
-func (b *passage) next(p []byte) {
-	a, ok := b.wait(len(p))
+// next reads up to size bytes and passes them to the plugin.
+func (b *passage) next(size int) {
+	a, ok := b.wait(size)
 	if !ok {
 		return
 	}
@@ -128,7 +134,8 @@ func (b *passage) next(p []byte) {
 		b.held = append(b.held, piece...)
 		b.release()
 	} else if wrong := b.show(piece, err == io.EOF); wrong != nil {
-		b.over = wrong
+		b.over, b.held = wrong, nil
+		b.memory.Resize(cap(b.out))
 		return
 	}
 	if err == io.EOF {
@@ -142,7 +149,7 @@ func (b *passage) release() {
 	} else {
 		b.out = append(b.out, b.held...)
 	}
-	b.held = nil
+	b.held, b.holdsHeaders = nil, false
 }
 
 // show calls the plugin with what is held back and another piece, and with the trailers if these have come.
@@ -150,7 +157,7 @@ func (b *passage) show(piece []byte, last bool) error {
 	s := b.s
 	if !s.in.back() {
 		b.held = append(b.held, piece...)
-		return b.failed(errBroken)
+		return b.failed(s.in.lost())
 	}
 	defer s.in.leave()
 	if s.over {
@@ -161,8 +168,11 @@ func (b *passage) show(piece []byte, last bool) error {
 		b.release()
 		d.resumed = false
 	}
-	b.held = append(b.held, piece...)
-	d.body = &b.held
+	if b.held = append(b.held, piece...); !b.memory.Resize(cap(b.held) + len(b.out)) {
+		return new(consult.NoMemory("not enough memory to buffer the body for Wasm plugin " + s.f.plugin.name))
+	}
+	s.bodyBytes += len(piece)
+	d.body, d.memory = &b.held, b.memory
 	defer func() { d.body, d.trailers, d.resumed = nil, nil, false }()
 	came := last && b.trailers.Len() > 0
 	if last {
@@ -190,11 +200,10 @@ func (b *passage) show(piece []byte, last bool) error {
 		return b.failed(err)
 	case reply != nil:
 		return reply
-	case paused && len(b.held) <= maxHeld:
+	case paused && len(b.held) <= b.limit:
 		b.wake = s.news(b.which)
 	case paused:
-		r := consult.TooLong("Wasm plugin " + s.f.plugin.name + " needs the whole body, which exceeds the 1 MiB buffer limit")
-		return &r
+		return new(consult.BodyTooLarge(b.which == response, b.limit, "Wasm plugin "+s.f.plugin.name))
 	default:
 		b.release()
 	}

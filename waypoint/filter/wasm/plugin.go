@@ -30,19 +30,23 @@ type plugin struct {
 	environment      map[string]string
 	log              *slog.Logger
 
-	instances atomic.Pointer[[]*instance]
-	mu        sync.Mutex // held while instances are added or taken away
-	growing   atomic.Bool
-	over      chan struct{} // closed when the plugin is not used any more
-	logged    atomic.Int64  // when the last mistake was, in seconds
-	tokens    atomic.Uint32 // of calls
-	underway  atomic.Int32  // calls
-	turn      atomic.Uint32 // spreads those who wait over the instances
+	instances     atomic.Pointer[[]*instance]
+	mu            sync.Mutex // held while instances are added or taken away
+	growing       atomic.Bool
+	over          chan struct{} // closed when the plugin is not used any more
+	failure       error         // why the last instance failed to start, at failedAt; guarded by mu
+	failedAt      time.Time
+	stopIteration bool          // allow_on_headers_stop_iteration
+	logged        atomic.Int64  // when the last mistake was, in seconds
+	tokens        atomic.Uint32 // of calls
+	underway      atomic.Int32  // calls
+	turn          atomic.Uint32 // spreads those who wait over the instances
 }
 
 // newPlugin starts the first instance, which shows whether the plugin takes its configuration.
 func newPlugin(h *host, m *module, name string, c *wasmv3.PluginConfig) (*plugin, error) {
 	p := &plugin{h: h, module: m, name: name, root: c.GetRootId(), vm: c.GetVmConfig().GetVmId(), over: make(chan struct{}), log: h.Log.With("plugin", name)}
+	p.stopIteration = c.GetAllowOnHeadersStopIteration().GetValue()
 	var err error
 	if p.config, err = configuration(c.GetConfiguration()); err != nil {
 		return nil, err
@@ -110,7 +114,8 @@ func (p *plugin) enter() (*instance, error) {
 			return in, nil
 		}
 	}
-	if len(all) > 0 && len(all) < runtime.GOMAXPROCS(0) && p.growing.CompareAndSwap(false, true) {
+	if len(all) > 0 && len(all) < runtime.GOMAXPROCS(0) &&
+		p.h.memory.canSpare(all[0].footprint) && p.growing.CompareAndSwap(false, true) {
 		go func() {
 			defer p.growing.Store(false)
 			if err := p.add(); err != nil {
@@ -134,17 +139,29 @@ func (p *plugin) enter() (*instance, error) {
 	}
 }
 
-// healthy returns an instance that is not broken, busy or not. There is a new one only if all are broken: each has a memory of its own.
+// healthy returns a working instance, even if it is busy. It starts a new one
+// only if all are broken.
 func (p *plugin) healthy() (*instance, error) {
+	// The lock is held while another instance starts, which can take seconds.
+	if in := p.anyHealthy(); in != nil {
+		return in, nil
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if in := p.anyHealthy(); in != nil {
+		return in, nil
+	}
+	return p.addLocked()
+}
+
+func (p *plugin) anyHealthy() *instance {
 	all, first := *p.instances.Load(), int(p.turn.Add(1))
 	for i := range all {
 		if in := all[(first+i)%len(all)]; !in.broken.Load() {
-			return in, nil
+			return in
 		}
 	}
-	return p.addLocked()
+	return nil
 }
 
 // add starts another instance, and forgets those that are broken: the requests that they have know them.
@@ -161,8 +178,12 @@ func (p *plugin) addLocked() (*instance, error) {
 		return nil, errors.New("plugin is no longer in use")
 	default:
 	}
+	// Starting may take seconds, so queued requests share the result of a failure.
+	if p.failure != nil && time.Since(p.failedAt) < time.Second {
+		return nil, p.failure
+	}
 	in, err := newInstance(p)
-	if err != nil {
+	if p.failure, p.failedAt = err, time.Now(); err != nil {
 		return nil, err
 	}
 	all := slices.DeleteFunc(slices.Clone(*p.instances.Load()), func(in *instance) bool { return in.broken.Load() })
@@ -178,9 +199,7 @@ func (p *plugin) end() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		for _, in := range *p.instances.Load() {
-			in.gate.enter()
-			in.spoil()
-			in.leave()
+			go in.shutDown()
 		}
 	}()
 }

@@ -55,7 +55,10 @@ func compiled(t testing.TB, c filter.Compiler[filter.HTTP], name string, config 
 	for end := time.Now().Add(time.Minute); ; {
 		f, err := c.New(name, config)
 		var waits *waitError
-		if !errors.As(err, &waits) || !waits.pending.Holds {
+		if a, ok := f.(*absent); ok && a.pending != nil {
+			waits = &waitError{pending: a.pending}
+		}
+		if waits == nil && !errors.As(err, &waits) || !waits.pending.Holds {
 			return f, err
 		}
 		for !waits.pending.Over() {
@@ -196,7 +199,7 @@ func TestAddedTrailer(t *testing.T) {
 // A plugin that panics, loops or grows ends its own request as its policy says, soon, and others go on.
 func TestTrouble(t *testing.T) {
 	f, log := start(t, "")
-	for do, want := range map[string]string{"panic": "unreachable", "loop": "exceeded its execution limit", "grow": "unreachable"} {
+	for do, want := range map[string]string{"panic": "unreachable", "loop": "exceeded its execution limit", "grow": "exceeded its memory limit"} {
 		other := filtertest.New("GET", "/", "x-do: response")
 		f.Request(other)
 		x := filtertest.New("GET", "/", "x-do: "+do)

@@ -2,6 +2,7 @@ package wasm
 
 import (
 	"encoding/binary"
+	"slices"
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -33,8 +34,14 @@ func (in *instance) property(path []string) ([]byte, bool) {
 	case "listener_direction":
 		return binary.LittleEndian.AppendUint64(nil, 1), true // INBOUND
 	}
+	if slices.Equal(path, []string{"xds", "listener_direction"}) {
+		return in.property(path[1:])
+	}
 	s := in.current
 	if s == nil {
+		if len(path) > 1 && path[0] == "xds" {
+			path = path[1:]
+		}
 		if path[0] == "node" && in.p.h.CEL != nil {
 			return in.p.h.CEL.Raw(nil, path...)
 		}
@@ -57,10 +64,15 @@ func (in *instance) property(path []string) ([]byte, bool) {
 	case "connection_id":
 		return in.p.h.CEL.Raw(r, "connection", "id")
 	case "cluster_name", "cluster_metadata", "route_name", "route_metadata", "upstream_host_metadata", "listener_metadata": // as attributes they are under xds
+		path = append([]string{"xds"}, path...)
+		fallthrough
+	case "xds":
 		if s.here && !s.logging && s.sides[response].head == nil {
-			s.x.Route() // it is in the record then
+			// Routing fills in the record, except for the cluster.
+			if _, cluster := s.x.Route(); cluster != "" && slices.Equal(path[1:], []string{"cluster_name"}) {
+				return []byte(cluster), true
+			}
 		}
-		return in.p.h.CEL.Raw(r, append([]string{"xds"}, path...)...)
 	}
 	return in.p.h.CEL.Raw(r, path...)
 }
@@ -75,7 +87,7 @@ func setProperty(in *instance, a []uint64) result {
 	name := strings.TrimSuffix(string(path), "\x00")
 	if s.kept += len(name) + len(value) + entry; s.kept > maxState {
 		s.kept -= len(name) + len(value) + entry
-		return statusInternalFailure
+		return in.exceeded("properties")
 	}
 	if s.state == nil {
 		s.state = map[string]string{}

@@ -51,6 +51,9 @@ func answerItself(in *instance, a []uint64) result {
 	if s == nil || s.logging || s.over {
 		return statusOK // Envoy says so, too
 	}
+	if !in.keep(len(details) + len(body) + len(packed)) {
+		return statusInternalFailure
+	}
 	var headers []string
 	for _, h := range added {
 		headers = consult.AppendLine(headers, h[0], h[1])

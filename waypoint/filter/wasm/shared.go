@@ -49,8 +49,10 @@ func (s *shared) announce(q *queue, token uint64) {
 }
 
 // hold counts bytes. false: there are too many.
-func (s *shared) hold(more int) bool {
-	if s.size+more > maxShared {
+func (s *shared) hold(pool *memoryPool, more int) bool {
+	if more <= 0 {
+		pool.release(int64(-more))
+	} else if int64(s.size+more) > min(maxShared, pool.limit()/8) || pool.reserve("shared data", int64(more), 0) != nil {
 		return false
 	}
 	s.size += more
@@ -86,8 +88,8 @@ func setShared(in *instance, a []uint64) result {
 	if !there {
 		more += len(name) + entry
 	}
-	if !all.hold(more) {
-		return statusInternalFailure
+	if !all.hold(in.p.h.memory, more) {
+		return in.exceeded("shared data")
 	}
 	if all.values == nil {
 		all.values = map[[2]string]sharedValue{}
@@ -106,8 +108,8 @@ func registerQueue(in *instance, a []uint64) result {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if all.token(in.p.vm, name) == 0 { // else another instance has made it, or an older configuration
-		if !all.hold(len(name) + entry) {
-			return statusInternalFailure
+		if !all.hold(in.p.h.memory, len(name)+entry) {
+			return in.exceeded("shared data")
 		}
 		all.queues = append(all.queues, &queue{vm: in.p.vm, name: name})
 	}
@@ -143,8 +145,8 @@ func enqueue(in *instance, a []uint64) result {
 	if q == nil {
 		return statusNotFound
 	}
-	if !all.hold(len(value) + entry) {
-		return statusInternalFailure
+	if !all.hold(in.p.h.memory, len(value)+entry) {
+		return in.exceeded("shared data")
 	}
 	q.waiting = append(q.waiting, slices.Clone(value))
 	if q.untold++; q.untold == 1 {
@@ -165,8 +167,9 @@ func dequeue(in *instance, a []uint64) result {
 		return statusEmpty
 	}
 	value := q.waiting[0]
+	q.waiting[0] = nil
 	q.waiting = q.waiting[1:]
-	all.size -= len(value) + entry
+	all.hold(in.p.h.memory, -len(value)-entry)
 	all.mu.Unlock()
 	return give(in, value, a[1], a[2])
 }

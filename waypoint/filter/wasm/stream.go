@@ -30,7 +30,13 @@ type stream struct {
 	logging bool
 	state   map[string]string // what set_property has set
 	kept    int               // how much that was
-	reply   *filter.Reply
+	// added counts the bytes of headers and local responses from the plugin.
+	// memory reserves them, and is nil until it is needed.
+	added  int
+	memory *filter.Reservation
+	// bodyBytes is the size of the bodies that the plugin has seen.
+	bodyBytes int
+	reply     *filter.Reply
 	// closed: the plugin ends the request without an answer.
 	closed, over bool
 	// off: the plugin has failed, and its policy lets the request go on without it. Bodies ask for that from outside.
@@ -41,11 +47,14 @@ type stream struct {
 
 // side is one direction of a request.
 type side struct {
-	head     *message.Head  // nil: it has gone on, or has not come
-	trailers *header.Fields // likewise
-	body     *[]byte        // the piece that is on its way, or all that is held back
-	resumed  bool           // the plugin has said that it goes on
-	wake     chan struct{}  // there is news for who rests
+	head     *message.Head       // nil: it has gone on, or has not come
+	trailers *header.Fields      // likewise
+	passage  *passage            // carries the body; nil until it is taken
+	body     *[]byte             // the piece that is on its way, or all that is held back
+	memory   *filter.Reservation // for body
+	status   uint32              // what the last callback returned
+	resumed  bool                // the plugin has said that it goes on
+	wake     chan struct{}       // there is news for who rests
 }
 
 const (
@@ -112,6 +121,7 @@ func (s *stream) show(which int, e event, size uint64, last bool) (paused bool, 
 		end = 1
 	}
 	result, err := s.in.run(s, e, uint64(s.id), size, end)
+	s.sides[which].status = result
 	return result != 0 && s.reply == nil && !s.sides[which].resumed, err
 }
 
@@ -120,11 +130,58 @@ func (s *stream) heads(which int, h *message.Head) error {
 	d := &s.sides[which]
 	d.head, d.resumed = h, false
 	paused, err := s.show(which, eventsOf[which].head, lines0(h), !s.x.HasBody())
-	if paused {
+	switch {
+	case !paused:
+	case d.status == statusStopIteration && s.f.plugin.stopIteration && s.x.HasBody() && s.x.Request.Upgrade == "":
+		err = s.readWhilePaused(which)
+	default:
 		err = s.rest(which, func(woken <-chan struct{}) error { return consult.Await(s.x, woken) })
 	}
 	d.head, d.resumed = nil, false
 	return err
+}
+
+// statusStopIteration is the result of a headers callback that pauses only the
+// headers, if allow_on_headers_stop_iteration is set.
+const statusStopIteration = 1
+
+// takeBody routes the body of the current message through the plugin.
+func (s *stream) takeBody(which int) *passage {
+	d := &s.sides[which]
+	if d.passage == nil {
+		if s.memory == nil {
+			s.memory = s.x.Reserve() // Body callbacks cannot touch the exchange.
+		}
+		d.passage = newPassage(s, which, s.x.TakeBody())
+	}
+	return d.passage
+}
+
+// readWhilePaused passes the body to the plugin while the headers are paused. It
+// returns when the plugin lets the message continue, or ends it.
+func (s *stream) readWhilePaused(which int) error {
+	b := s.takeBody(which)
+	b.holdsHeaders, b.wake = true, s.news(which)
+	if !s.x.OnGone(b.Close) {
+		return consult.ErrGone
+	}
+	defer s.x.OnGone(nil)
+	s.in.leave()
+	for b.holdsHeaders && b.over == nil {
+		b.next(message.LargePiece)
+	}
+	s.in.gate.enter()
+	if reply, ok := errors.AsType[*filter.Reply](b.over); ok {
+		s.reply = reply
+	} else if b.holdsHeaders && which == response {
+		// The plugin has not approved the headers, so they must not be sent.
+		s.reply = &filter.Reply{
+			Status: http.StatusBadGateway, Details: "wasm_response_aborted", Cause: failures.CutOff, Why: b.over.Error(),
+		}
+	} else if b.holdsHeaders {
+		return consult.ErrGone
+	}
+	return nil
 }
 
 // rest leaves the instance until the plugin says that this side goes on, or ends the request; until the instance breaks, or wait ends with an error.
@@ -133,7 +190,7 @@ func (s *stream) rest(which int, wait func(woken <-chan struct{}) error) error {
 	woken := s.news(which)
 	for !d.resumed && !s.closed && s.reply == nil { // news may be for the other side, or from before
 		if s.in.broken.Load() {
-			return errBroken
+			return s.in.lost()
 		}
 		s.in.leave()
 		err := wait(woken)
@@ -184,9 +241,9 @@ func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
 // sendOn leaves the instance when the plugin is through with a head, or has failed at it. The body follows through the plugin, if that wants to see it.
 func (s *stream) sendOn(which int, err error) filter.Action {
 	reply, has, e := s.take(), &s.f.plugin.module.has, eventsOf[which]
-	if err == nil && reply == nil && s.x.HasBody() && (has[e.body] || has[e.trailers]) {
+	if err == nil && reply == nil && s.x.HasBody() && (has[e.body] || has[e.trailers] || s.sides[which].passage != nil) {
 		s.remember()
-		s.x.GiveBody(newPassage(s, which, s.x.TakeBody()))
+		s.x.GiveBody(s.takeBody(which))
 	}
 	s.here = false
 	s.in.leave()
@@ -295,7 +352,8 @@ func (s *stream) finish(log bool) {
 func (s *stream) failed(err error) *filter.Reply {
 	f := s.f
 	f.plugin.mistake(err)
-	if s.off.Store(f.open); f.open {
+	if f.open && !isLimit(err) {
+		s.off.Store(true)
 		return nil
 	}
 	return &filter.Reply{

@@ -15,6 +15,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -23,7 +24,8 @@ import (
 	"time"
 )
 
-// MaxBytes is the longest module, packed and unpacked: that of Istio's agent.
+// MaxBytes is the default size limit of a module, both compressed and
+// uncompressed. It matches Istio's agent.
 const MaxBytes = 256 << 20
 
 // Tries are how often a server is asked that fails, first after half a second and then after twice as long each time.
@@ -39,6 +41,8 @@ type Source struct {
 	PullSecret string
 	// Timeout is for each try; 0: 30 seconds, Istio's default.
 	Timeout time.Duration
+	// MaxBytes lowers the Fetcher's size limit for this module, unless it is 0.
+	MaxBytes int64
 }
 
 // Fetcher fetches modules. It may be used from any goroutine.
@@ -47,13 +51,29 @@ type Fetcher struct {
 	Insecure []string
 	// Pause is before the second try; 0: half a second.
 	Pause time.Duration
+	// Blocked lists address ranges that are never dialed, in addition to cloud
+	// metadata addresses (Istio's BLOCKED_CIDRS_IN_WASM_FETCH).
+	Blocked []netip.Prefix
+	// MaxBytes is the size limit of a module (ISTIO_WASM_MAX_BINARY_SIZE_BYTES).
+	// If it is 0, the constant MaxBytes applies.
+	MaxBytes int64
 
 	// barred is forbidden too. Tests have a server there, so that they need not aim at a real metadata service.
 	barred netip.AddrPort
 }
 
-// Module returns the module's bytes. Errors say what went wrong, and have no secret in them.
+// Module downloads a module. Its errors contain no credentials and no queries.
 func (f *Fetcher) Module(ctx context.Context, s Source) ([]byte, error) {
+	limit := cmp.Or(f.MaxBytes, MaxBytes)
+	s.MaxBytes = min(limit, cmp.Or(s.MaxBytes, limit))
+	module, err := f.download(ctx, s)
+	if err != nil {
+		return nil, &redactedError{err}
+	}
+	return module, nil
+}
+
+func (f *Fetcher) download(ctx context.Context, s Source) ([]byte, error) {
 	u, err := url.Parse(s.URL)
 	if err != nil {
 		return nil, errors.New("invalid module URL")
@@ -118,11 +138,11 @@ func (f *Fetcher) file(ctx context.Context, client *http.Client, u *url.URL, s S
 		}
 		return nil, err
 	}
-	packed, err := readAll(a.Body)
+	packed, err := readAll(a.Body, s.MaxBytes)
 	if err != nil {
 		return nil, failed(err)
 	}
-	module, err := unpack(packed)
+	module, err := unpack(packed, s.MaxBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -137,25 +157,37 @@ func check(got, want string) error {
 	return nil
 }
 
-// failed is an error of the network: another try may do better, unless the address is one that is not dialled, or the file is too long.
+// failed classifies a network error, and marks it for a retry if that may help.
 func failed(err error) error {
-	var never *forbiddenError
-	if errors.As(err, &never) {
-		return never
+	if forbidden, ok := errors.AsType[*forbiddenError](err); ok {
+		return forbidden
 	}
-	if errors.Is(err, errTooLong) {
+	if _, ok := errors.AsType[*TooLargeError](err); ok {
+		return err
+	}
+	// A firewall that drops packets must not keep a new pod unready for minutes.
+	if op, ok := errors.AsType[*net.OpError](err); ok && op.Op == "dial" && op.Timeout() {
 		return err
 	}
 	return &laterError{err}
 }
 
-// errTooLong ends a download.
-var errTooLong = fmt.Errorf("module is larger than %d MiB", MaxBytes>>20)
+// A TooLargeError reports that a module exceeds the size limit.
+type TooLargeError struct {
+	Limit int64 // in bytes
+}
 
-func readAll(r io.Reader) ([]byte, error) {
-	out, err := io.ReadAll(io.LimitReader(r, MaxBytes+1))
-	if err == nil && len(out) > MaxBytes {
-		return nil, errTooLong
+func (e *TooLargeError) Error() string {
+	if e.Limit < 1<<20 {
+		return fmt.Sprintf("module is larger than %d bytes", e.Limit)
+	}
+	return fmt.Sprintf("module is larger than %d MiB", e.Limit>>20)
+}
+
+func readAll(r io.Reader, limit int64) ([]byte, error) {
+	out, err := io.ReadAll(io.LimitReader(r, limit+1))
+	if err == nil && int64(len(out)) > limit {
+		return nil, &TooLargeError{limit}
 	}
 	return out, err
 }

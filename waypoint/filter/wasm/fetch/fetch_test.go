@@ -174,8 +174,8 @@ func FuzzUnpack(f *testing.F) {
 	f.Add([]byte{0x1f, 0x8b, 8})
 	f.Add(append(make([]byte, 257), "ustar\x0000-------------------------"...))
 	f.Fuzz(func(_ *testing.T, b []byte) {
-		_, _ = unpack(b)
-		_, _ = pluginIn(bytes.NewReader(b))
+		_, _ = unpack(b, MaxBytes)
+		_, _ = pluginIn(bytes.NewReader(b), MaxBytes)
 	})
 }
 
@@ -195,7 +195,7 @@ func TestLongLayer(t *testing.T) {
 		}
 	}))
 	defer server.Close()
-	if _, err := get(Source{URL: "oci://" + strings.TrimPrefix(server.URL, "http://") + "/long:1"}); !errors.Is(err, errTooLong) || blobs > 0 {
+	if _, err := get(Source{URL: "oci://" + strings.TrimPrefix(server.URL, "http://") + "/long:1"}); !errors.As(err, new(*TooLargeError)) || blobs > 0 {
 		t.Errorf("%v, and the layer was asked for %d times", err, blobs)
 	}
 	in, out := io.Pipe()
@@ -206,8 +206,8 @@ func TestLongLayer(t *testing.T) {
 		_, err := io.CopyN(w, endless{}, long)
 		_ = out.CloseWithError(err) // the reader has left by then
 	}()
-	_, err := pluginIn(in)
-	if _ = in.Close(); !errors.Is(err, errTooLong) {
+	_, err := pluginIn(in, MaxBytes)
+	if _ = in.Close(); !errors.As(err, new(*TooLargeError)) {
 		t.Error(err)
 	}
 }

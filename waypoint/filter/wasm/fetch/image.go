@@ -1,16 +1,13 @@
 package fetch
 
 import (
+	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
-	"strings"
 
-	"github.com/google/go-containerregistry/pkg/authn"
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/remote"
@@ -46,7 +43,7 @@ func (f *Fetcher) image(ctx context.Context, client *http.Client, u *url.URL, s 
 	if err := check(digest.Hex, s.SHA256); err != nil {
 		return nil, err
 	}
-	module, err := moduleOf(img)
+	module, err := moduleOf(img, s.MaxBytes)
 	if err != nil {
 		return nil, refused(err)
 	}
@@ -57,7 +54,7 @@ func (f *Fetcher) image(ctx context.Context, client *http.Client, u *url.URL, s 
 func refused(err error) error {
 	var answer *transport.Error
 	switch {
-	case errors.Is(err, errTooLong), errors.Is(err, errForm):
+	case errors.Is(err, errForm):
 		return err
 	case errors.As(err, &answer) && answer.StatusCode < 500:
 		return fmt.Errorf("registry responded with status %d", answer.StatusCode)
@@ -70,7 +67,7 @@ func refused(err error) error {
 var errForm = errors.New("image is not a Wasm plugin image")
 
 // moduleOf finds the module in an image: the layer of an artefact, or a file in the last layer.
-func moduleOf(img v1.Image) ([]byte, error) {
+func moduleOf(img v1.Image, limit int64) ([]byte, error) {
 	layers, err := img.Layers()
 	if err != nil {
 		return nil, err
@@ -89,48 +86,22 @@ func moduleOf(img v1.Image) ([]byte, error) {
 			return nil, fmt.Errorf("%w: its last layer has media type %s", errForm, t)
 		}
 	}
-	if size, err := layer.Size(); err == nil && size > MaxBytes {
-		return nil, errTooLong
+	if size, err := layer.Size(); err == nil && size > limit+tarOverhead {
+		return nil, &TooLargeError{limit}
 	}
 	r, err := layer.Compressed()
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = r.Close() }()
-	if packed {
-		return pluginIn(io.LimitReader(r, MaxBytes))
+	// The reader verifies the layer's digest only at its end, so read all of it
+	// before unpacking anything.
+	if !packed {
+		return readAll(r, limit)
 	}
-	return readAll(r)
-}
-
-// dockerConfig is what an image pull secret has.
-type dockerConfig struct {
-	Auths map[string]struct {
-		Username, Password, Auth, IdentityToken, RegistryToken string
-	} `json:"auths"`
-}
-
-func keychain(secret string) (authn.Keychain, error) {
-	if secret == "" {
-		return authn.DefaultKeychain, nil
+	blob, err := readAll(r, limit+tarOverhead)
+	if err != nil {
+		return nil, err
 	}
-	c := &dockerConfig{}
-	if err := json.Unmarshal([]byte(secret), c); err != nil {
-		return nil, errors.New("image pull secret is not a valid Docker config JSON file")
-	}
-	return c, nil
-}
-
-// Resolve implements authn.Keychain. Names of registries may be written as URLs.
-func (c *dockerConfig) Resolve(r authn.Resource) (authn.Authenticator, error) {
-	for host, a := range c.Auths {
-		_, rest, ok := strings.Cut(host, "://")
-		if !ok {
-			rest = host
-		}
-		if host, _, _ = strings.Cut(rest, "/"); host == r.RegistryStr() || host == "docker.io" && r.RegistryStr() == name.DefaultRegistry {
-			return authn.FromConfig(authn.AuthConfig{Username: a.Username, Password: a.Password, Auth: a.Auth, IdentityToken: a.IdentityToken, RegistryToken: a.RegistryToken}), nil
-		}
-	}
-	return authn.Anonymous, nil
+	return pluginIn(bytes.NewReader(blob), limit)
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // unpack returns the module in a file: as it is, or out of gzip and tar, of which the first file counts.
-func unpack(b []byte) ([]byte, error) {
+func unpack(b []byte, limit int64) ([]byte, error) {
 	for range 3 { // tar in gzip, and one more
 		switch {
 		case bytes.HasPrefix(b, []byte{0x1f, 0x8b}):
@@ -19,7 +19,7 @@ func unpack(b []byte) ([]byte, error) {
 			if err != nil {
 				return nil, fmt.Errorf("gzip: %w", err)
 			}
-			if b, err = readAll(r); err != nil {
+			if b, err = readAll(r, limit); err != nil {
 				return nil, fmt.Errorf("gzip: %w", err)
 			}
 		case len(b) > 262 && string(b[257:262]) == "ustar":
@@ -28,7 +28,7 @@ func unpack(b []byte) ([]byte, error) {
 				return nil, fmt.Errorf("tar: %w", err)
 			}
 			var err error
-			if b, err = readAll(r); err != nil {
+			if b, err = readAll(r, limit); err != nil {
 				return nil, fmt.Errorf("tar: %w", err)
 			}
 		default:
@@ -38,27 +38,30 @@ func unpack(b []byte) ([]byte, error) {
 	return b, nil
 }
 
+// tarOverhead allows for the headers and the other small files in a layer.
+const tarOverhead = 1 << 20
+
 // pluginIn returns plugin.wasm out of a layer, which is a tar packed with gzip.
-func pluginIn(layer io.Reader) ([]byte, error) {
+func pluginIn(layer io.Reader, limit int64) ([]byte, error) {
 	z, err := gzip.NewReader(layer)
 	if err != nil {
 		return nil, err
 	}
-	limited := &io.LimitedReader{R: z, N: MaxBytes + 1}
+	limited := &io.LimitedReader{R: z, N: limit + tarOverhead}
 	r := tar.NewReader(limited)
 	for {
 		h, err := r.Next()
 		switch {
 		case limited.N <= 0:
-			return nil, errTooLong
+			return nil, &TooLargeError{limit}
 		case err == io.EOF:
 			return nil, errors.New("image does not contain plugin.wasm")
 		case err != nil:
 			return nil, err
-		case path.Base(h.Name) == "plugin.wasm" && h.Size > MaxBytes:
-			return nil, errTooLong
+		case path.Base(h.Name) == "plugin.wasm" && h.Size > limit:
+			return nil, &TooLargeError{limit}
 		case path.Base(h.Name) == "plugin.wasm":
-			return readAll(r)
+			return readAll(r, limit)
 		}
 	}
 }

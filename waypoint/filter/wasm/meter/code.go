@@ -49,9 +49,8 @@ type function struct {
 	*module
 	check, get, set []byte
 	// length is the index of a local of our own for how much memory an instruction fills.
-	length   uint32
-	measures bool // it is used
-	out      []byte
+	length uint32
+	out    []byte
 }
 
 func (f *function) rewrite(body []byte, index uint32) ([]byte, error) {
@@ -68,7 +67,13 @@ func (f *function) rewrite(body []byte, index uint32) ([]byte, error) {
 	}
 	f.length = f.params[shape] + uint32(locals)
 	code := r.b
-	f.out = append(make([]byte, 0, len(code)+len(code)/4+len(f.check)), f.check...)
+	f.out = append(make([]byte, 0, len(code)+len(code)/2+len(f.check)), f.check...)
+	// The second added local holds the stack size including this frame. Storing
+	// it before each call saves restoring the global at every way out.
+	stack := binary.AppendUvarint(nil, uint64(f.fuel())+2)
+	frame := binary.AppendUvarint(nil, uint64(f.length)+1)
+	beforeCall := slices.Concat([]byte{opLocalGet}, frame, []byte{opGlobalSet}, stack)
+	calls := false
 	from := 0 // what stands before has been copied
 	for len(r.b) > 0 {
 		at := len(code) - len(r.b)
@@ -78,8 +83,19 @@ func (f *function) rewrite(body []byte, index uint32) ([]byte, error) {
 			here := len(code) - len(r.b)
 			f.out = append(append(f.out, code[from:here]...), f.check...)
 			from = here
+		case opCall, opCallIndirect:
+			operands(r, op)
+			f.out = append(append(f.out, code[from:at]...), beforeCall...)
+			from, calls = at, true
 		case 0xfc:
-			if sub := r.u32(); f.many(r, sub) {
+			const tableGrow = 15
+			if sub := r.u32(); sub == tableGrow {
+				table := r.u32()
+				here := len(code) - len(r.b)
+				f.out = append(f.out, code[from:here]...)
+				from = here
+				f.checkGrowth(table)
+			} else if f.many(r, sub) {
 				f.out = append(f.out, code[from:at]...)
 				from = at
 				f.charge()
@@ -92,20 +108,45 @@ func (f *function) rewrite(body []byte, index uint32) ([]byte, error) {
 		return nil, r.err
 	}
 	f.out = append(f.out, code[from:]...)
-	if f.measures {
-		declared = grown(declared, []byte{1, i32})
+	var prologue []byte
+	if calls {
+		prologue = slices.Concat(
+			[]byte{opGlobalGet}, stack, []byte{opConst}, signed(64+8*f.length), []byte{opAdd, opLocalTee}, frame,
+			[]byte{opConst}, signed(maxStack), []byte{opGreaterUnsigned}, f.trapIf(StackExceeded),
+		)
 	}
-	return append(slices.Clone(declared), f.out...), nil
+	return slices.Concat(grown(declared, []byte{2, i32}), prologue, f.out), nil
+}
+
+// trapIf returns code that pops a condition and, if it is true, sets Slices to
+// the reason and traps.
+func (f *function) trapIf(reason int8) []byte {
+	code := []byte{opIf, noResult, opConst, byte(reason & 0x7f), opGlobalSet}
+	return append(binary.AppendUvarint(code, uint64(f.fuel())+1), opUnreachable, opEnd)
+}
+
+// checkGrowth traps if the preceding table.grow failed on a limit that Meter has
+// added. A plugin that ignored the failure would behave differently on Envoy.
+func (f *function) checkGrowth(table uint32) {
+	if uint64(table) >= uint64(len(f.clamped)) || !f.clamped[table] {
+		return
+	}
+	const minusOne = 0x7f
+	result := binary.AppendUvarint(nil, uint64(f.length))
+	f.out = append(f.out, slices.Concat(
+		[]byte{opLocalTee}, result, []byte{opLocalGet}, result, []byte{opConst, minusOne, opEqual}, f.trapIf(TableExceeded),
+	)...)
 }
 
 // charge takes as many rounds as an instruction fills memory, 64 bytes each. The length is on top of the stack, and stays there.
 func (f *function) charge() {
-	f.measures = true
 	length := binary.AppendUvarint(nil, uint64(f.length))
-	f.out = slices.Concat(f.out, []byte{opLocalTee}, length, f.get, []byte{opLocalGet}, length, []byte{opConst, 6, opShiftRight, opSub}, f.set)
+	f.out = append(f.out, slices.Concat(
+		[]byte{opLocalTee}, length, f.get, []byte{opLocalGet}, length, []byte{opConst, 6, opShiftRight, opSub}, f.set,
+	)...)
 }
 
-// many passes the operands of an instruction of the group 0xfc, and tells whether it fills memory.
+// many passes the operands of an instruction of the group 0xfc, and tells whether it fills memory or a table.
 func (f *function) many(r *reader, sub uint32) bool {
 	switch {
 	case sub <= 7: // numbers become integers
@@ -117,7 +158,7 @@ func (f *function) many(r *reader, sub uint32) bool {
 	default:
 		r.fail(fmt.Errorf("unsupported instruction 0xfc %d", sub))
 	}
-	return sub == 8 || sub == 10 || sub == 11
+	return sub == 8 || sub >= 10 && sub <= 12 || sub == 14 || sub == 17
 }
 
 // operands passes those of an instruction.
@@ -145,6 +186,8 @@ func operands(r *reader, op byte) {
 	case op == 0xfd:
 		vector(r, r.u32())
 	case op <= 0x01, op == 0x05, op == 0x0b, op == 0x0f, op == 0x1a, op == 0x1b, op >= 0x45 && op <= 0xc4, op == 0xd1:
+	case op == 0x12, op == 0x13:
+		r.fail(fmt.Errorf("unsupported instruction %#x: tail calls are not supported; build the plugin without them", op))
 	default:
 		r.fail(fmt.Errorf("unsupported instruction %#x", op))
 	}

@@ -19,6 +19,29 @@ import (
 // Slices is the name of the global that Meter exports, an i32: how many slices of [Rounds] the module may still run. The host sets it before each call.
 const Slices = "gowaypoint.slices"
 
+// Stack is the name of the other global that Meter exports, an i32. It is an
+// estimate of the size of the call stack. The host resets it before each call.
+const Stack = "gowaypoint.stack"
+
+// StartupSlices is the initial value of [Slices], about a minute of CPU time.
+// It leaves room for plugins that compile thousands of rules when they start.
+const StartupSlices = 120_000
+
+// Values of [Slices] after a module has trapped on a limit other than CPU time.
+const (
+	StackExceeded = -1
+	TableExceeded = -2
+)
+
+const (
+	// maxStack limits the estimated call stack, which wazero would let grow to
+	// 100 MB. Envoy's V8 allows 1 MB, but the estimate errs on the high side.
+	maxStack = 4 << 20
+	// maxTableGrowth is how many elements a module can add to each table.
+	// Compilers emit fixed tables, and dynamic linking adds a few entries.
+	maxTableGrowth = 1 << 16
+)
+
 // Rounds are those of a slice. They take a fraction of a millisecond, which is how long others may wait for the processor.
 const Rounds = 100_000
 
@@ -28,6 +51,7 @@ const (
 	types     = 1
 	imports   = 2
 	functions = 3
+	tables    = 4
 	memories  = 5
 	globals   = 6
 	exports   = 7
@@ -37,23 +61,27 @@ const (
 
 // Instructions that are written here.
 const (
-	opUnreachable = 0x00
-	opLoop        = 0x03
-	opIf          = 0x04
-	opEnd         = 0x0b
-	opCall        = 0x10
-	opDrop        = 0x1a
-	opLocalGet    = 0x20
-	opLocalTee    = 0x22
-	opGlobalGet   = 0x23
-	opGlobalSet   = 0x24
-	opMemoryGrow  = 0x40
-	opConst       = 0x41
-	opLeSigned    = 0x4c
-	opSub         = 0x6b
-	opShiftRight  = 0x76
-	i32           = 0x7f
-	noResult      = 0x40
+	opUnreachable     = 0x00
+	opLoop            = 0x03
+	opIf              = 0x04
+	opEnd             = 0x0b
+	opCall            = 0x10
+	opCallIndirect    = 0x11
+	opEqual           = 0x46
+	opGreaterUnsigned = 0x4b
+	opAdd             = 0x6a
+	opDrop            = 0x1a
+	opLocalGet        = 0x20
+	opLocalTee        = 0x22
+	opGlobalGet       = 0x23
+	opGlobalSet       = 0x24
+	opMemoryGrow      = 0x40
+	opConst           = 0x41
+	opLeSigned        = 0x4c
+	opSub             = 0x6b
+	opShiftRight      = 0x76
+	i32               = 0x7f
+	noResult          = 0x40
 )
 
 // module is what the rewriting knows of one.
@@ -64,6 +92,8 @@ type module struct {
 	importedFuncs, importedGlobals uint32
 	ownGlobals                     uint32
 	memory                         bool
+	// clamped reports for each table whether Meter has lowered its maximum.
+	clamped []bool
 }
 
 // fuel is the index of the counter; the global behind it is Slices.
@@ -149,6 +179,8 @@ func (m *module) section(id byte, body []byte) ([]byte, error) {
 			m.shape = append(m.shape, r.u32())
 		}
 		out = grown(body, binary.AppendUvarint(nil, uint64(len(m.params)-1))) // the type of rest
+	case tables:
+		out = m.clampTables(r)
 	case memories:
 		m.memory = m.memory || r.u32() > 0
 		return body, r.err
@@ -156,8 +188,11 @@ func (m *module) section(id byte, body []byte) ([]byte, error) {
 		out = m.addGlobals(body, r)
 		return out, r.err
 	case exports:
-		entry := append(binary.AppendUvarint(nil, uint64(len(Slices))), Slices...)
-		return grown(body, binary.AppendUvarint(append(entry, 3), uint64(m.fuel())+1)), nil
+		for i, name := range []string{Slices, Stack} {
+			entry := append(binary.AppendUvarint(nil, uint64(len(name))), name...)
+			body = grown(body, binary.AppendUvarint(append(entry, 3), uint64(m.fuel())+1+uint64(i)))
+		}
+		return body, nil
 	case codes:
 		return m.rewrite(r)
 	default:
@@ -176,13 +211,30 @@ func grown(vector, entry []byte) []byte {
 	return slices.Concat(binary.AppendUvarint(nil, uint64(n)+1), r.b, entry)
 }
 
-// addGlobals adds the counter and Slices. r stands at the beginning of the section.
+// addGlobals adds the counter, Slices and Stack. r stands at the beginning of the section.
 func (m *module) addGlobals(body []byte, r *reader) []byte {
 	if len(r.b) > 0 {
 		m.ownGlobals = r.u32()
 	}
-	counter := slices.Concat([]byte{i32, 1, opConst}, signed(Rounds), []byte{opEnd})
-	return grown(grown(body, counter), slices.Concat([]byte{i32, 1, opConst}, signed(1<<31-1), []byte{opEnd}))
+	for _, initial := range []uint32{Rounds, StartupSlices, 0} {
+		body = grown(body, slices.Concat([]byte{i32, 1, opConst}, signed(initial), []byte{opEnd}))
+	}
+	return body
+}
+
+// clampTables gives every table a maximum size, because wazero's memory limit
+// does not cover tables.
+func (m *module) clampTables(r *reader) []byte {
+	n := r.u32()
+	out := binary.AppendUvarint(nil, uint64(n))
+	for ; n > 0 && r.err == nil; n-- {
+		kind := r.byte()
+		initial, declared := r.limits()
+		limit := min(declared, initial+maxTableGrowth)
+		m.clamped = append(m.clamped, limit < declared)
+		out = binary.AppendUvarint(binary.AppendUvarint(append(out, kind, 1), initial), limit)
+	}
+	return out
 }
 
 func (m *module) readTypes(r *reader) {

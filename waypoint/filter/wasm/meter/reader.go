@@ -67,11 +67,12 @@ func (r *reader) take(n uint32) []byte {
 // sized reads bytes that their length stands before.
 func (r *reader) sized() []byte { return r.take(r.u32()) }
 
-// limits passes those of a memory or a table.
-func (r *reader) limits() {
+// limits reads the initial and the maximum size of a memory or a table.
+func (r *reader) limits() (initial, limit uint64) {
 	flags := r.byte()
-	r.skip(5)
+	initial, limit = uint64(r.u32()), 1<<32-1
 	if flags&1 != 0 {
-		r.skip(5)
+		limit = uint64(r.u32())
 	}
+	return initial, limit
 }

@@ -1,0 +1,293 @@
+package waypoint_test
+
+import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"regexp"
+	"runtime"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+
+	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	wasmhttpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/wasm/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
+)
+
+// startWithExtension starts a waypoint that runs e, and returns a function that
+// sends a request and returns its status.
+func startWithExtension(t *testing.T, e extend.Extension, config string) (*mesh, func() int) {
+	t.Helper()
+	m := sampleMesh(t, withoutPolicy, withPlugin)
+	m.extensions = append(m.extensions, e)
+	m.hbonePod(podV1, httpApp(hello("v1")))
+	m.endpoints(httpCluster, podV1+":5000")
+	m.pushPlugin("oci://gowaypoint.invalid/"+e.Name(), config)
+	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	client := m.client("sleep").http(httpVIP)
+	return m, func() int {
+		status, _ := do(t, client, http.MethodPost, "http://helloworld/hello", "body")
+		return status
+	}
+}
+
+func eventuallyStatus(t *testing.T, request func() int, want int) {
+	t.Helper()
+	eventually(t, http.StatusText(want), func() error {
+		if request() != want {
+			return errNotYet
+		}
+		return nil
+	})
+}
+
+func TestExtensionPanicsOnItsConfiguration(t *testing.T) {
+	m, request := startWithExtension(t, extend.Filter("paths", func(c struct{ Deny string }) extend.Hooks {
+		regexp.MustCompile(c.Deny)
+		return extend.Hooks{}
+	}), `{"deny": "^/admin"}`)
+	m.pushPlugin("oci://gowaypoint.invalid/paths", `{"deny": "*/admin"}`)
+	eventuallyStatus(t, request, http.StatusInternalServerError)
+	m.pushPlugin("oci://gowaypoint.invalid/paths", `{"deny": "/admin"}`)
+	eventuallyStatus(t, request, http.StatusOK)
+}
+
+type panickingReader struct{}
+
+func (panickingReader) Read([]byte) (int, error) { panic("broken reader") }
+
+func TestExtensionPanicsOnOtherGoroutines(t *testing.T) {
+	for name, handle := range map[string]func(http.Handler, http.ResponseWriter, *http.Request){
+		"request body": func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+			r.Body = io.NopCloser(panickingReader{})
+			next.ServeHTTP(w, r)
+		},
+		"next with a foreign context": func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+			done := make(chan struct{})
+			go func() {
+				defer close(done)
+				next.ServeHTTP(w, r.WithContext(t.Context()))
+			}()
+			<-done
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			_, request := startWithExtension(t, middlewareOf("panics", handle), "")
+			if got := request(); got != http.StatusInternalServerError {
+				t.Errorf("got status %d, want 500", got)
+			}
+		})
+	}
+}
+
+func middlewareOf(name string, handle func(next http.Handler, w http.ResponseWriter, r *http.Request)) extend.Extension {
+	return extend.Middleware(name, func(struct{}) func(http.Handler) http.Handler {
+		return func(next http.Handler) http.Handler {
+			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handle(next, w, r) })
+		}
+	})
+}
+
+// Only a change of its own configuration resets an extension. While that takes
+// time, the previous version serves and other Services are updated.
+func TestExtensionIsConfiguredOnce(t *testing.T) {
+	var calls atomic.Int32
+	release := make(chan struct{})
+	m, request := startWithExtension(t, extend.Filter("status", func(c struct{ Status int }) extend.Hooks {
+		if calls.Add(1) > 1 {
+			<-release
+		}
+		return extend.Hooks{Request: func(*extend.Request) *extend.Reply { return &extend.Reply{Status: c.Status} }}
+	}), `{"status": 201}`)
+	runtime.GC()
+	m.push(t, func() { m.editMain(withoutTimeouts) })
+	if got := request(); got != 201 || calls.Load() != 1 {
+		t.Fatalf("got status %d after %d calls of configure, want 201 and 1", got, calls.Load())
+	}
+
+	m.push(t, func() { m.pushPlugin("oci://gowaypoint.invalid/status", `{"status": 202}`) })
+	m.push(t, func() { m.editMain(denyTCP(t)) })
+	if got := request(); got != 201 {
+		t.Errorf("got status %d while the next version starts, want 201", got)
+	}
+	close(release)
+	eventuallyStatus(t, request, 202)
+	if calls.Load() != 2 {
+		t.Errorf("configure was called %d times, want 2", calls.Load())
+	}
+}
+
+func TestExtensionMetrics(t *testing.T) {
+	counter := prometheus.NewCounter(prometheus.CounterOpts{Name: "tenant_requests_total", Help: "Requests."})
+	broken := prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "broken", Help: "Panics."}, func() float64 { return 1 })
+	m, request := startWithExtension(t, middlewareOf("count", func(next http.Handler, w http.ResponseWriter, r *http.Request) {
+		counter.Inc()
+		next.ServeHTTP(w, r)
+	}).WithCollectors(counter, panickingCollector{broken}), "")
+	request()
+	page := httptest.NewRecorder()
+	m.server.Registry().MergedHandler().ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+	for _, want := range []string{"\ntenant_requests_total 1\n", "\nwaypoint_requests_active "} {
+		if !strings.Contains(page.Body.String(), want) {
+			t.Errorf("the metrics lack %q", want)
+		}
+	}
+}
+
+type panickingCollector struct{ prometheus.Collector }
+
+func (panickingCollector) Collect(chan<- prometheus.Metric) { panic("broken collector") }
+
+// wasmFilter configures a plugin whose greeting is its name.
+func wasmFilter(name string, code *corev3.AsyncDataSource) *wasmhttpv3.Wasm {
+	return &wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{
+		Name: name, Configuration: packed(wrapperspb.String(name)),
+		Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{Code: code}},
+	}}
+}
+
+func moduleFile(name string) *corev3.AsyncDataSource {
+	return &corev3.AsyncDataSource{Specifier: &corev3.AsyncDataSource_Local{Local: &corev3.DataSource{
+		Specifier: &corev3.DataSource_Filename{Filename: "filter/wasm/testdata/" + name},
+	}}}
+}
+
+// stalledModules serves the test plugin. A download from /stalled signals
+// requested, and then waits until release is closed.
+func stalledModules(t *testing.T) (url string, requested, release chan struct{}) {
+	t.Helper()
+	module, err := os.ReadFile("filter/wasm/testdata/plugin.wasm")
+	must(t, err)
+	requested, release = make(chan struct{}, 10), make(chan struct{})
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/stalled" {
+			requested <- struct{}{}
+			select {
+			case <-release:
+			case <-t.Context().Done():
+			}
+		}
+		_, _ = w.Write(module)
+	}))
+	t.Cleanup(server.Close)
+	return server.URL, requested, release
+}
+
+// Two ports have plugins with the same filter name. While one of them loads its
+// next module, it runs its own previous plugin and not the other port's.
+func TestPluginOfAnotherServiceNeverRuns(t *testing.T) {
+	url, requested, _ := stalledModules(t)
+	setPlugin := func(chain, name, path string) func(*listenerv3.Listener) {
+		f := httpFilter(t, "envoy.filters.http.wasm", wasmFilter(name, &corev3.AsyncDataSource{
+			Specifier: &corev3.AsyncDataSource_Remote{Remote: &corev3.RemoteDataSource{Sha256: "nil", HttpUri: &corev3.HttpUri{
+				Uri: url + path, Timeout: durationpb.New(time.Minute), HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "_"},
+			}}},
+		}))
+		return func(l *listenerv3.Listener) {
+			for _, c := range l.GetFilterChains() {
+				for _, n := range c.GetFilters() {
+					var h hcmv3.HttpConnectionManager
+					if c.GetName() != chain || n.GetTypedConfig().UnmarshalTo(&h) != nil {
+						continue
+					}
+					if h.HttpFilters[0].GetName() == f.GetName() {
+						h.HttpFilters = h.HttpFilters[1:]
+					}
+					h.HttpFilters = append([]*hcmv3.HttpFilter{f}, h.HttpFilters...)
+					n.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: packed(&h)}
+				}
+			}
+		}
+	}
+	m := sampleMesh(t, withoutPolicy, setPlugin(httpCluster, "guard", "/first"))
+	m.hbonePod(podV1, httpApp(hello("v1")))
+	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	m.push(t, func() { m.editMain(setPlugin(grpcCluster, "other", "/first")) })
+	m.push(t, func() { m.editMain(setPlugin(httpCluster, "guard", "/stalled")) })
+	<-requested
+	req, err := http.NewRequest(http.MethodGet, "http://"+httpVIP+"/hello/world", nil)
+	must(t, err)
+	req.Header.Set("X-Do", "greet response greeting")
+	resp, err := m.client("sleep").http(httpVIP).Do(req)
+	must(t, err)
+	must(t, resp.Body.Close())
+	if got := resp.Header.Get("X-Greeting"); resp.StatusCode != http.StatusOK || got != "guard" {
+		t.Errorf("got status %d from plugin %q, want 200 from guard", resp.StatusCode, got)
+	}
+}
+
+// The download outlasts the waits for all other resources.
+func TestNotReadyWhileAModuleLoads(t *testing.T) {
+	t.Parallel()
+	url, requested, release := stalledModules(t)
+	m := sampleMesh(t, withoutPolicy, withPlugin)
+	m.hbonePod(podV1, httpApp(hello("v1")))
+	m.endpoints(httpCluster, podV1+":5000")
+	m.pushPlugin(url+"/stalled", "")
+	go func() {
+		<-requested
+		time.AfterFunc(6*time.Second, func() { close(release) })
+	}()
+	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	if status, _ := do(t, m.client("sleep").http(httpVIP), http.MethodGet, "http://helloworld/hello", ""); status != 200 {
+		t.Errorf("the first request to a ready pod got %d, want 200", status)
+	}
+}
+
+// The plugin traps unless it gets the xds properties and can dispatch its call.
+func TestPluginPropertiesAndCallWithEmptyAuthority(t *testing.T) {
+	m := sampleMesh(t, withoutPolicy)
+	m.hbonePod(podV1, httpApp(hello("v1")))
+	m.endpoints(httpCluster, podV1+":5000")
+	var called atomic.Bool
+	m.plainPod("10.244.0.79:80", http.HandlerFunc(func(http.ResponseWriter, *http.Request) { called.Store(true) }))
+	m.ads.set("service", &clusterv3.Cluster{Name: "service", LoadAssignment: mustCLA("service", "10.244.0.79", 80)})
+	m.prependFilter("wasm", wasmFilter("xds", moduleFile("wat/xds.wasm")))
+	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	if status, _ := do(t, m.client("sleep").http(httpVIP), http.MethodGet, "http://helloworld/hello", ""); status != 200 {
+		t.Errorf("got status %d, want 200", status)
+	}
+	eventually(t, "the plugin's call", func() error {
+		if !called.Load() {
+			return errNotYet
+		}
+		return nil
+	})
+}
+
+// With allow_on_headers_stop_iteration, a request that the plugin denies for its
+// body never reaches the upstream.
+func TestPluginHoldsHeadersForTheBody(t *testing.T) {
+	m := sampleMesh(t, withoutPolicy)
+	var arrived atomic.Int32
+	m.hbonePod(podV1, httpApp(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		arrived.Add(1)
+		countBody(w, r)
+	})))
+	m.endpoints(httpCluster, podV1+":5000")
+	plugin := wasmFilter("stop", moduleFile("wat/stop-iteration.wasm"))
+	plugin.Config.AllowOnHeadersStopIteration = wrapperspb.Bool(true)
+	m.prependFilter("wasm", plugin)
+	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	client := m.client("sleep").http(httpVIP)
+	if status, _ := do(t, client, http.MethodPost, "http://helloworld/hello", "denied"); status != 403 {
+		t.Errorf("got status %d, want 403", status)
+	}
+	status, body := do(t, client, http.MethodPost, "http://helloworld/hello", strings.Repeat("x", 300_000))
+	if status != 200 || body != "300000" || arrived.Load() != 1 {
+		t.Errorf("got %d %q after %d upstream requests, want 200, 300000 and 1", status, body, arrived.Load())
+	}
+}

@@ -1,0 +1,74 @@
+package extension
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.opentelemetry.io/otel"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/telemetry"
+)
+
+// withSpan makes the waypoint's span the current one in ctx, if the request has
+// one.
+func withSpan(ctx context.Context, r *telemetry.Record) context.Context {
+	const traceIDDigits = 32 // Zipkin's IDs may be shorter.
+	if r.TraceID == "" {
+		return ctx
+	}
+	traceID, err := trace.TraceIDFromHex(strings.Repeat("0", max(traceIDDigits-len(r.TraceID), 0)) + r.TraceID)
+	if err != nil {
+		return ctx
+	}
+	spanID, err := trace.SpanIDFromHex(r.SpanID)
+	if err != nil {
+		return ctx
+	}
+	parent := trace.ContextWithSpanContext(ctx, trace.NewSpanContext(trace.SpanContextConfig{
+		TraceID: traceID, SpanID: spanID, TraceFlags: trace.TraceFlags(0).WithSampled(r.Sampled),
+	}))
+	return trace.ContextWithSpan(ctx, proxySpan{trace.SpanFromContext(parent)})
+}
+
+// proxySpan is a non-recording span. Libraries such as otelhttp create children
+// with the parent's provider, which would otherwise discard them.
+type proxySpan struct{ trace.Span }
+
+func (proxySpan) TracerProvider() trace.TracerProvider { return otel.GetTracerProvider() }
+
+// RegisterCollectors registers the Prometheus collectors of an extension.
+func RegisterCollectors(r prometheus.Registerer, e extend.Extension) error {
+	for _, c := range e.Collectors() {
+		if err := r.Register(guardedCollector{c}); err != nil {
+			return fmt.Errorf("failed to register the metrics of extension %s: %w", e.Name(), err)
+		}
+	}
+	return nil
+}
+
+// guardedCollector turns the panics of a collector into errors. The registry
+// calls it on goroutines of its own.
+type guardedCollector struct{ prometheus.Collector }
+
+func (g guardedCollector) Describe(out chan<- *prometheus.Desc) {
+	defer func() {
+		if v := recover(); v != nil {
+			out <- prometheus.NewInvalidDesc(fmt.Errorf("collector panicked: %v", v))
+		}
+	}()
+	g.Collector.Describe(out)
+}
+
+func (g guardedCollector) Collect(out chan<- prometheus.Metric) {
+	defer func() {
+		if v := recover(); v != nil {
+			err := fmt.Errorf("collector of an extension panicked: %v", v)
+			out <- prometheus.NewInvalidMetric(prometheus.NewInvalidDesc(err), err)
+		}
+	}()
+	g.Collector.Collect(out)
+}

@@ -1,0 +1,41 @@
+package meter
+
+import "errors"
+
+// Size holds the properties of a module that determine how much memory it needs.
+// All values are in bytes.
+type Size struct {
+	// Code is the size of the code section.
+	Code int64
+	// Memory is the initial size of an instance's linear memory.
+	Memory int64
+	// Tables is the largest size that an instance's tables can reach after Meter.
+	Tables int64
+}
+
+// Measure returns the Size of a module without copying or compiling it.
+func Measure(wasm []byte) (Size, error) {
+	const header, pageSize, elementSize = 8, 64 << 10, 8
+	if len(wasm) < header || string(wasm[:4]) != "\x00asm" {
+		return Size{}, errors.New("not a WebAssembly module")
+	}
+	var size Size
+	for r := (&reader{b: wasm[header:]}); len(r.b) > 0; { // Meter reports malformed sections.
+		id, section := r.byte(), &reader{b: r.sized()}
+		switch id {
+		case codes:
+			size.Code += int64(len(section.b))
+		case memories:
+			section.u32()
+			initial, _ := section.limits()
+			size.Memory = int64(initial) * pageSize //nolint:gosec // It has 32 bits.
+		case tables:
+			for n := section.u32(); n > 0 && section.err == nil; n-- {
+				section.byte()
+				initial, limit := section.limits()
+				size.Tables += int64(min(limit, initial+maxTableGrowth)) * elementSize //nolint:gosec // It has 32 bits.
+			}
+		}
+	}
+	return size, nil
+}

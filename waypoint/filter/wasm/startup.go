@@ -1,0 +1,109 @@
+package wasm
+
+import (
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+	"weak"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// quickStart is how long the config compiler waits for a plugin to start. Most
+// start within milliseconds, and take effect with the push that configures them.
+// For a slower one, only its own filter chains wait.
+const quickStart = 250 * time.Millisecond
+
+// A startup creates a filter in the background. Filters keep their startup
+// alive, so a plugin starts once for as long as its configuration is in use.
+type startup struct {
+	outcome atomic.Pointer[outcome] // nil until the first attempt ends
+	first   chan struct{}           // closed when outcome is set
+}
+
+type outcome struct {
+	filter filter.HTTP
+	err    error
+}
+
+// startupKey identifies a plugin: the filter's name and configuration, and the
+// module, which is nil for a Go filter.
+type startupKey struct {
+	config string
+	module *module
+}
+
+// start returns the filter that create makes for key, or a *waitError if it is
+// not available. The filter must hold on to the startup that create is given.
+func (h *host) start(key startupKey, name string, create func(*startup) (filter.HTTP, error)) (filter.HTTP, error) {
+	wait := false
+	s, _ := h.startups.Get(key, func() (*startup, error) {
+		s := &startup{first: make(chan struct{})}
+		// Waiting for each of several slow plugins would add up.
+		wait = h.starting.Add(1) == 1
+		go h.keepStarting(weak.Make(s), create)
+		return s, nil
+	})
+	if h.Offline {
+		<-s.first
+	} else if wait {
+		select {
+		case <-s.first:
+		case <-time.After(quickStart):
+		}
+	}
+	got := s.outcome.Load()
+	pending := &filter.Pending{What: "the module of plugin " + name, Over: func() bool { return s.outcome.Load() != got }}
+	switch {
+	case got == nil:
+		pending.Holds = true
+		return nil, &waitError{errors.New("the plugin is still starting"), pending}
+	case got.err != nil:
+		return nil, &waitError{got.err, pending}
+	}
+	return got.filter, nil
+}
+
+// keepStarting calls create. If memory is short, it tries again for as long as
+// the plugin is configured, because a previous version may still hold memory.
+func (h *host) keepStarting(target weak.Pointer[startup], create func(*startup) (filter.HTTP, error)) {
+	again := attempt(target, create)
+	h.starting.Add(-1)
+	h.changed()
+	for pause := h.pause / 10; again; pause = min(2*pause, lastPause) {
+		time.Sleep(pause)
+		reclaim()
+		if again = attempt(target, create); !again {
+			h.changed()
+		}
+	}
+}
+
+// attempt publishes the result of create, and reports whether to try again.
+func attempt(target weak.Pointer[startup], create func(*startup) (filter.HTTP, error)) (again bool) {
+	s := target.Value()
+	if s == nil {
+		return false
+	}
+	got := &outcome{err: errors.New("the plugin ended its goroutine while starting")}
+	defer func() {
+		if v := recover(); v != nil {
+			got.err = fmt.Errorf("the plugin panicked while starting: %v", v)
+		}
+		if s.outcome.Swap(got) == nil {
+			close(s.first)
+		}
+	}()
+	got.filter, got.err = create(s)
+	return isOutOfMemory(got.err)
+}
+
+// waitError explains why there is no filter yet.
+type waitError struct {
+	error
+	pending *filter.Pending
+}
+
+func (e *waitError) Unwrap() error            { return e.error }
+func (e *waitError) Pending() *filter.Pending { return e.pending }

@@ -1,0 +1,6 @@
+;; Starts with 131 MiB of memory, like Coraza's release build.
+(module
+  (memory (export "memory") 2100)
+  (func (export "proxy_abi_version_0_2_1"))
+  (func (export "proxy_on_memory_allocate") (param i32) (result i32) (i32.const 32768))
+  (func (export "proxy_on_request_headers") (param i32 i32 i32) (result i32) (i32.const 0)))

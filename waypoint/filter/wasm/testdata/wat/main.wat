@@ -1,0 +1,16 @@
+;; Denies requests if main has run after _initialize.
+(module
+  (import "env" "proxy_send_local_response" (func $send_local_response (param i32 i32 i32 i32 i32 i32 i32 i32) (result i32)))
+  (memory (export "memory") 1)
+  (func (export "proxy_abi_version_0_2_1"))
+  (func (export "proxy_on_memory_allocate") (param i32) (result i32) (i32.const 32768))
+  (global $ready (mut i32) (i32.const 0))
+  (func (export "_initialize") (global.set $ready (i32.const 1)))
+  (func (export "main") (param i32 i32) (result i32)
+    (global.set $ready (i32.shl (global.get $ready) (i32.const 1)))
+    (i32.const 0))
+  (func (export "proxy_on_request_headers") (param i32 i32 i32) (result i32)
+    (if (i32.eq (global.get $ready) (i32.const 2))
+      (then (drop (call $send_local_response (i32.const 403) (i32.const 0) (i32.const 0)
+        (i32.const 0) (i32.const 0) (i32.const 0) (i32.const 0) (i32.const -1)))))
+    (i32.const 0)))

@@ -1,0 +1,7 @@
+;; Recurses without end.
+(module
+  (memory (export "memory") 1)
+  (func (export "proxy_abi_version_0_2_1"))
+  (func (export "proxy_on_memory_allocate") (param i32) (result i32) (i32.const 32768))
+  (func $again (result i32) (call $again))
+  (func (export "proxy_on_request_headers") (param i32 i32 i32) (result i32) (call $again)))

@@ -1,0 +1,15 @@
+;; Delays its shutdown until the next tick, and logs its deletion.
+(module
+  (import "env" "proxy_log" (func $log (param i32 i32 i32) (result i32)))
+  (import "env" "proxy_set_tick_period_milliseconds" (func $set_tick_period_milliseconds (param i32) (result i32)))
+  (import "env" "proxy_done" (func $done (result i32)))
+  (memory (export "memory") 1)
+  (func (export "proxy_abi_version_0_2_1"))
+  (func (export "proxy_on_memory_allocate") (param i32) (result i32) (i32.const 32768))
+  (data (i32.const 0) "flusheddeleted")
+  (func (export "proxy_on_done") (param i32) (result i32)
+    (drop (call $set_tick_period_milliseconds (i32.const 1)))
+    (i32.const 0))
+  (func (export "proxy_on_tick") (param i32)
+    (if (i32.eqz (call $done)) (then (drop (call $log (i32.const 2) (i32.const 0) (i32.const 7))))))
+  (func (export "proxy_on_delete") (param i32) (drop (call $log (i32.const 2) (i32.const 7) (i32.const 7)))))
