@@ -61,11 +61,12 @@ func TestPolicies(t *testing.T) {
 				t.Errorf("policy %d, equal weights: %s gets %.2f", p, k, s)
 			}
 		}
-		if p == program.LeastRequest {
-			continue // weight and load together decide there
+		heavy := 0.5
+		if p == program.Random {
+			heavy = 1.0 / 3 // RANDOM ignores weights, as in Envoy.
 		}
 		_, c = single(t, &program.Cluster{Endpoints: three(1, 1, 2), LB: program.LB{Policy: p}})
-		if s := share(t, c, 9000); !near(s["10.0.0.3:80"], 0.5) || !near(s["10.0.0.1:80"], 0.25) {
+		if s := share(t, c, 9000); !near(s["10.0.0.3:80"], heavy) || !near(s["10.0.0.1:80"], (1-heavy)/2) {
 			t.Errorf("policy %d, weights 1 1 2: %v", p, s)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"math/bits"
 	"math/rand/v2"
 	"slices"
+	"time"
 )
 
 // hostSet is hosts to pick from. A pick by weight costs the same few steps however many there are, and takes no lock.
@@ -12,6 +13,8 @@ type hostSet struct {
 	weight  uint64   // sum of weights
 	upTo    []uint64 // for each host, the sum of the weights up to its own
 	divisor uint64   // the greatest that all weights have
+	// newest is when the most recent host joined the cluster.
+	newest time.Time
 	// turns is set for the policy that goes by load reports.
 	turns *turns
 }
@@ -22,6 +25,9 @@ func (g *hostSet) add(h *Host) {
 	g.weight += share
 	g.upTo = append(g.upTo, g.weight)
 	g.divisor = commonDivisor(g.divisor, share)
+	if h.born.After(g.newest) {
+		g.newest = h.born
+	}
 }
 
 // uniform tells whether all weights are equal, so that they need not be looked at.

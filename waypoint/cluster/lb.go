@@ -33,13 +33,17 @@ type PickContext struct {
 // ErrNoHealthyHost means that there is nobody to send to: 503, flag UH.
 var ErrNoHealthyHost = errors.New("no healthy upstream")
 
-// Pick chooses a host.
+// Pick chooses a host. It selects a priority, then a locality if
+// LB.LocalityWeighted is set, and then a host by the cluster's policy:
 //
-// Policies: LEAST_REQUEST takes the better of ChoiceCount random hosts by requests in flight per weight; ROUND_ROBIN goes round,
-// by weight when weights differ; RANDOM. Envoy's LEAST_REQUEST with differing weights is a weighted round robin whose weights
-// fall with the load; ours draws by weight and compares by load, which gives the same shares without a queue to keep.
-// RING_HASH and MAGLEV look the request's hash up in a table of the hosts. With LB.LocalityWeighted a locality is drawn first, by
-// weight. By load reports, hosts take turns (turns.go). Hosts that outlier detection has ejected count as unhealthy, and new ones get less while slow start lasts.
+//   - LEAST_REQUEST is described in leastrequest.go.
+//   - ROUND_ROBIN takes the hosts in turn, in proportion to their weights.
+//   - RANDOM ignores endpoint weights, as it does in Envoy.
+//   - RING_HASH and MAGLEV look up the request's hash in a table of the hosts.
+//   - Balancing by load reports is described in turns.go.
+//
+// Ejected hosts count as unhealthy, and new hosts get less traffic during slow
+// start.
 //
 // It may wait for a DNS lookup, or for the first endpoints of a new cluster. Errors are ErrNoHealthyHost and *NameError.
 func (c *Cluster) Pick(p *PickContext) (*Host, error) {
@@ -105,8 +109,8 @@ func (v *view) choose(draw float64, skip uint16) *level {
 	total := 0.0
 	n := min(len(v.levels), len(health))
 	for i := range n {
-		if l := &v.levels[i]; l.total > 0 && skip&(1<<i) == 0 {
-			health[i] = min(1, overprovisioning*float64(l.healthy)/float64(l.total))
+		if skip&(1<<i) == 0 {
+			health[i] = v.levels[i].capacity
 			total += health[i]
 		}
 	}
@@ -114,11 +118,6 @@ func (v *view) choose(draw float64, skip uint16) *level {
 		return v.choose(draw, 0)
 	}
 	if total == 0 {
-		for i := range n { // all are down: whoever panics
-			if len(v.levels[i].hosts) > 0 {
-				return &v.levels[i]
-			}
-		}
 		return nil
 	}
 	// With less than 1 in total the shares are scaled up, so that no request goes nowhere.
@@ -151,6 +150,9 @@ func (c *Cluster) draw(v *view, p *PickContext, attempt int) *Host {
 	if len(l.hosts) == 1 {
 		return l.hosts[0]
 	}
+	if lb := &v.cfg.LB; lb.Policy != program.RoundRobin && lb.Policy != program.Random && lb.Policy != program.ByLoad {
+		return l.leastRequest(lb, &c.rr)
+	}
 	h := c.pickFrom(v, l)
 	if s := v.cfg.LB.SlowStart; s != nil {
 		for range slowStartDraws {
@@ -176,7 +178,8 @@ func (h *Host) warmth(s *program.SlowStart) float64 {
 	return max(s.MinWeight, math.Pow(float64(max(age, 0))/float64(s.Window), 1/s.Aggression))
 }
 
-// pickFrom picks by the policy alone.
+// pickFrom picks a host for the policies that do not depend on the number of
+// active requests. It does not apply slow start.
 func (c *Cluster) pickFrom(v *view, l *hostSet) *Host {
 	switch v.cfg.LB.Policy {
 	case program.RoundRobin:
@@ -184,19 +187,10 @@ func (c *Cluster) pickFrom(v *view, l *hostSet) *Host {
 			return l.hosts[c.rr.Add(1)%uint64(len(l.hosts))]
 		}
 		return l.evenly(c.rr.Add(1))
-	case program.Random:
-		return l.random()
 	case program.ByLoad:
 		return l.inTurn(&c.rr, v.cfg.LB.Loads)
 	default:
-		best := l.random()
-		choices := max(v.cfg.LB.ChoiceCount, 2)
-		for range choices - 1 {
-			if h := l.random(); h.busy() < best.busy() {
-				best = h
-			}
-		}
-		return best
+		return l.hosts[rand.IntN(len(l.hosts))]
 	}
 }
 

@@ -13,7 +13,10 @@ type level struct {
 	hostSet      // usable hosts, or all of them when the level panics
 	healthy  int // of total
 	total    int
+	draining int // not counted in total, because they have not failed
 	panicked bool
+	// capacity is the fraction of all traffic that the level can accept.
+	capacity float64
 	// localities is set when a locality is picked first (LB.LocalityWeighted); sum is that of their weights.
 	localities []locality
 	sum        float64
@@ -44,17 +47,21 @@ func (c *Cluster) levelsLocked(hosts []*Host, cfg *program.Cluster) []level {
 		for len(ls) <= p {
 			ls = append(ls, level{})
 		}
-		ls[p].total++
+		if h.Endpoint().Health == program.Draining {
+			ls[p].draining++
+		} else {
+			ls[p].total++
+		}
 		if h.usable() {
 			ls[p].healthy++
 			ls[p].add(h)
 		}
 	}
+	assessHealth(ls, lb.PanicThreshold)
 	for i := range ls {
 		l := &ls[i]
-		// Envoy: strictly fewer healthy than the threshold; istiod sends 0, and then nothing panics.
-		if l.total > 0 && float64(l.healthy)*100/float64(l.total) < lb.PanicThreshold {
-			l.hostSet, l.panicked = hostSet{}, true
+		if l.panicked {
+			l.hostSet = hostSet{}
 			for _, h := range hosts {
 				if int(h.Endpoint().Priority) == i {
 					h.silence.avoided.Store(false)
@@ -83,6 +90,36 @@ func (c *Cluster) levelsLocked(hosts []*Host, cfg *program.Cluster) []level {
 	return ls
 }
 
+// assessHealth sets the capacity of each level and decides which levels are in
+// panic mode. panicThreshold is a percentage; istiod's default of 0 disables
+// panic mode.
+//
+// As in Envoy, no level panics while the levels together can accept all
+// traffic. If all levels panic, each gets traffic in proportion to its size.
+func assessHealth(levels []level, panicThreshold float64) {
+	capacity, hosts := 0.0, 0
+	for i := range levels {
+		l := &levels[i]
+		l.capacity = min(1, overprovisioning*float64(l.healthy)/float64(max(l.total, 1)))
+		capacity += l.capacity
+		hosts += l.total + l.draining
+	}
+	if capacity >= 1 || hosts == 0 {
+		return
+	}
+	all := true
+	for i := range levels {
+		l := &levels[i]
+		l.panicked = float64(l.healthy)*100/float64(max(l.total, 1)) < panicThreshold
+		all = all && l.panicked
+	}
+	if all {
+		for i := range levels {
+			levels[i].capacity = float64(levels[i].total+levels[i].draining) / float64(hosts)
+		}
+	}
+}
+
 // byLocality divides the level. Localities without weight or without a usable host get nothing; if none is left, as when no
 // locality has a weight, the level is not divided.
 func (l *level) byLocality(hosts []*Host, priority uint32) {
@@ -99,7 +136,9 @@ func (l *level) byLocality(hosts []*Host, priority uint32) {
 			index[ep.Locality] = i
 			all = append(all, locality{config: ep.LocalityWeight})
 		}
-		all[i].total++
+		if ep.Health != program.Draining {
+			all[i].total++
+		}
 		if h.usable() {
 			all[i].add(h)
 		}

@@ -41,7 +41,8 @@ func TestSharesOfPriorities(t *testing.T) {
 		{". +", 0, "map[1:100]"},
 		{"-- --", 0, "map[]"},
 		{"--", 0, "map[]"},
-		{"-- --", 50, "map[0:100]"},
+		{"-- --", 50, "map[0:50 1:50]"}, // If all priorities panic, their size decides.
+		{"+--- ----", 50, "map[0:50 1:50]"},
 		{". -", 50, "map[1:100]"},
 		{"-- +", 50, "map[1:100]"},
 	} {
@@ -103,20 +104,41 @@ func TestTurnsOfRoundRobin(t *testing.T) {
 	}
 }
 
-// LEAST_REQUEST compares requests by weight, of as many hosts as it is told to.
+// With equal weights, LEAST_REQUEST picks the least busy of its choices. With
+// unequal weights, traffic is proportional to weight / (active requests + 1).
 func TestLeastRequestByWeight(t *testing.T) {
 	for _, c := range []struct {
-		weight, active int // of the second host; the first has weight 1 and one request
-		want           string
-	}{{1, 0, "2"}, {1, 2, "1"}, {2, 2, "2"}, {2, 4, "1"}, {3, 4, "2"}} {
+		weight, active int     // of the second host; the first has weight 1 and one request
+		want           float64 // fraction of the picks that the second host gets
+	}{{1, 0, 1}, {1, 2, 0}, {3, 1, 0.75}, {19, 1, 0.95}, {2, 3, 0.5}, {3, 0, 6.0 / 7}, {2, 35, 0.1}} {
 		_, cluster := single(t, &program.Cluster{LB: program.LB{ChoiceCount: 200}, Endpoints: []*program.Endpoint{
 			endpoint("10.0.0.1:80", 1, 0, 0), endpoint("10.0.0.2:80", uint32(c.weight), 0, 0),
 		}})
 		cluster.Hosts()[0].active.Store(1)
 		cluster.Hosts()[1].active.Store(int64(c.active))
-		if got := turnsOf(cluster, 20, PickContext{}); got != strings.Repeat(c.want, 20) {
-			t.Errorf("%+v: %s", c, got)
+		got := float64(strings.Count(turnsOf(cluster, 400, PickContext{}), "2")) / 400
+		if math.Abs(got-c.want) > 0.01 {
+			t.Errorf("%+v: the second host got %v", c, got)
 		}
+	}
+}
+
+// A large cluster is sampled. Weights and active requests still apply once each.
+func TestLeastRequestInLargeCluster(t *testing.T) {
+	all := many(200)
+	for _, e := range all[:100] {
+		e.Weight = 3
+	}
+	_, c := single(t, &program.Cluster{Endpoints: all})
+	for _, h := range c.Hosts()[:100] {
+		h.active.Store(1)
+	}
+	shares, heavy := share(t, c, 20000), 0.0
+	for _, e := range all[:100] {
+		heavy += shares[e.Key]
+	}
+	if want := 1.5 / 2.5; math.Abs(heavy-want) > 0.03 {
+		t.Errorf("the heavy hosts got %.3f of the picks, want %.3f", heavy, want)
 	}
 }
 

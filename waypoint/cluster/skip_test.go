@@ -6,6 +6,7 @@ import "testing"
 func TestSkippedPriorities(t *testing.T) {
 	hosts := hostSet{hosts: []*Host{{}}}
 	v := &view{levels: []level{{hostSet: hosts, healthy: 1, total: 1}, {hostSet: hosts, healthy: 1, total: 1}, {total: 1}}}
+	assessHealth(v.levels, 0)
 	for _, c := range []struct {
 		skip uint16
 		want int

@@ -197,6 +197,9 @@ func inlineEndpoints(r *Resources) error {
 			continue
 		}
 		config, _ := c["eds_cluster_config"].(object)
+		if source, _ := config["eds_config"].(object); source["path_config_source"] != nil {
+			continue // Envoy reads these endpoints from a file.
+		}
 		assignment, ok := byName[config["service_name"]]
 		if !ok {
 			return fmt.Errorf("cluster %v has no endpoints", c["name"])

@@ -93,7 +93,7 @@ func startWaypoint(ctx context.Context, s Setup, binary string, control *mesh.Co
 		cmd.Env = append(cmd.Env, "CA_ADDR="+s.CA)
 	}
 	cmd.Env = append(cmd.Env, s.Env...)
-	w := &waypoint{process: p, admin: ports[0], status: ports[1]}
+	w := &waypoint{process: p, control: control, admin: ports[0], status: ports[1]}
 	err = p.start(ctx, s, cmd, func(ctx context.Context) error {
 		select {
 		case nack := <-control.Rejected:
@@ -110,8 +110,12 @@ func startWaypoint(ctx context.Context, s Setup, binary string, control *mesh.Co
 
 type waypoint struct {
 	*process
+	control       *mesh.ControlPlane
 	admin, status int
 }
+
+// ControlPlane returns the control plane that configures the waypoint.
+func (w *waypoint) ControlPlane() *mesh.ControlPlane { return w.control }
 
 // Profile implements [Profiler] by the admin port.
 func (w *waypoint) Profile(kind string, length time.Duration) ([]byte, error) {

@@ -1,0 +1,248 @@
+//go:build envoy
+
+package proportions
+
+import (
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	// The control plane needs these types to read the configuration.
+	_ "github.com/envoyproxy/go-control-plane/envoy/config/trace/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/file/v3"
+
+	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
+	"github.com/gowaypoint/gowaypoint/e2e/beside"
+)
+
+const (
+	delayedPercent  = 15
+	mirroredPercent = 30
+	tracedPercent   = 25
+	loggedPercent   = 35
+
+	slowStartWindow = 10 * time.Second
+)
+
+// slowStartCases add backend b to a cluster whose other endpoint is warm. The new
+// endpoint gets 20% of its weight.
+var slowStartCases = []struct {
+	name, policy  string
+	before, after string
+	want          shares
+}{
+	{"slow-round-robin", "ROUND_ROBIN", "a", "a b", shares{"a": 1 / 1.2, "b": 0.2 / 1.2}},
+	{"slow-least-request", "LEAST_REQUEST", "a", "a b", shares{"a": 1 / 1.2, "b": 0.2 / 1.2}},
+	{"slow-least-request-weighted", "LEAST_REQUEST", "a", "a b*5", shares{"a": 0.5, "b": 0.5}},
+}
+
+func TestHTTP(t *testing.T) {
+	servers := map[string]*backends{}
+	var editing sync.Mutex // The proxies are configured concurrently.
+	lab := beside.Start(t, beside.Options{
+		Serve: func(*beside.Side, *beside.Conn) {},
+		Edit: func(s *beside.Side, r *mesh.Resources) {
+			b := startBackends(t, s)
+			editing.Lock()
+			servers[s.Name] = b
+			editing.Unlock()
+			configure(s, r, b)
+		},
+	})
+	warm := time.Now().Add(slowStartWindow)
+
+	t.Run("cases", func(t *testing.T) {
+		for _, c := range cases() {
+			lab.Each(func(s *beside.Side) {
+				t.Run(c.name+"/"+s.Name, func(t *testing.T) {
+					t.Parallel()
+					c.run(t, s)
+				})
+			})
+		}
+	})
+	t.Run("slow start", func(t *testing.T) {
+		time.Sleep(time.Until(warm)) // Until then, the first endpoint is in slow start too.
+		lab.Each(func(s *beside.Side) { testSlowStart(t, s, servers[s.Name]) })
+	})
+	t.Run("mirrored requests", func(t *testing.T) {
+		lab.Each(func(s *beside.Side) {
+			checkEventually(t, s, mirroredPercent, func() int { return servers[s.Name].count("b/mirror") })
+		})
+	})
+	t.Run("access log", func(t *testing.T) {
+		lab.Each(func(s *beside.Side) {
+			s.Stop() // Envoy flushes its log when it exits.
+			text, err := os.ReadFile(filepath.Join(s.Dir, "access.log"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			checkCount(t, s, loggedPercent, strings.Count(string(text), "sampled /round-robin\n"))
+			checkCount(t, s, delayedPercent, strings.Count(string(text), "delayed /fault-delay-and-abort\n"))
+		})
+	})
+}
+
+// configure adds the routes and clusters of all cases.
+func configure(s *beside.Side, r *mesh.Resources, b *backends) {
+	var routes []any
+	addRoute := func(name string, fields, actionFields object) {
+		action := object{"cluster": name, "timeout": "0s"}
+		maps.Copy(action, actionFields)
+		route := object{"match": object{"path": "/" + name}, "route": action}
+		maps.Copy(route, fields)
+		routes = append(routes, route)
+	}
+	for _, name := range strings.Split(backendNames, "") {
+		r.Clusters = append(r.Clusters, b.cluster(name, nil, name))
+	}
+	for _, c := range cases() {
+		if c.endpoints == nil {
+			c.endpoints = []string{"a"}
+		}
+		r.Clusters = append(r.Clusters, b.cluster(c.name, c.cluster, c.endpoints...))
+		addRoute(c.name, c.route, c.action)
+	}
+	for _, c := range slowStartCases {
+		cluster := s.EDSCluster(r, c.name, b.localities(c.before))
+		cluster["lb_policy"] = c.policy
+		// With this aggression, the weight stays at its minimum for 96% of the window.
+		cluster[strings.ToLower(c.policy)+"_lb_config"] = object{"slow_start_config": object{
+			"slow_start_window": slowStartWindow.String(), "min_weight_percent": object{"value": 20},
+			"aggression": object{"default_value": 0.02, "runtime_key": "unused"},
+		}}
+		r.Clusters = append(r.Clusters, cluster)
+		addRoute(c.name, nil, nil)
+	}
+
+	hcm := beside.Manager(r)
+	hcm["http_filters"] = slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
+		return f.(object)["name"] == "envoy.filters.http.rbac"
+	})
+	hcm["route_config"].(object)["virtual_hosts"] = []any{object{"name": "all", "domains": []any{"*"}, "routes": routes}}
+	hcm["tracing"] = object{
+		"random_sampling": object{"value": tracedPercent},
+		"provider": object{"name": "envoy.tracers.opentelemetry", "typed_config": object{
+			"@type": "type.googleapis.com/envoy.config.trace.v3.OpenTelemetryConfig", "service_name": "waypoint",
+			"http_service": object{"http_uri": object{"uri": "http://collector/v1/traces", "cluster": "f", "timeout": "10s"}},
+		}},
+	}
+	accessLog := func(label string, filter object) object {
+		return object{"name": "envoy.access_loggers.file", "filter": filter, "typed_config": object{
+			"@type":      "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog",
+			"path":       filepath.Join(s.Dir, "access.log"),
+			"log_format": object{"text_format_source": object{"inline_string": label + " %REQ(:PATH)%\n"}},
+		}}
+	}
+	hcm["access_log"] = []any{
+		accessLog("sampled", object{"runtime_filter": object{
+			"runtime_key": "unused", "percent_sampled": percent(loggedPercent, "HUNDRED"),
+		}}),
+		accessLog("delayed", object{"response_flag_filter": object{"flags": []any{"DI"}}}),
+	}
+}
+
+// run sends one request at a time, so that only the busy ones are active when the
+// proxy picks an endpoint.
+func (c *testCase) run(t *testing.T, s *beside.Side) {
+	client := s.Client().HTTP(beside.Authority, false)
+	client.Timeout = 0 // The busy requests stay open until the test ends.
+	for backend, n := range c.busy {
+		for held, tries := 0, 0; held < n; tries++ {
+			response := send(t, client, c.name, "Hold-At", backend)
+			if backendOf(response) == backend {
+				held++
+				t.Cleanup(func() { _ = response.Body.Close() })
+			} else if _ = response.Body.Close(); tries > samples {
+				t.Fatalf("only %d of %d requests reached backend %s", held, tries, backend)
+			}
+		}
+	}
+	outcome := c.outcome
+	if outcome == nil {
+		outcome = backendOf
+	}
+	counts := map[string]int{}
+	for range samples {
+		counts[outcome(get(t, client, c.name, c.headers...))]++
+	}
+	check(t, s.Name, counts, c.want)
+}
+
+func testSlowStart(t *testing.T, s *beside.Side, b *backends) {
+	client := s.Client().HTTP(beside.Authority, false)
+	for _, c := range slowStartCases {
+		// A slow machine gets fewer samples and a wider tolerance.
+		deadline := time.Now().Add(slowStartWindow * 9 / 10)
+		s.SetEndpoints(c.name, b.localities(c.after))
+		counts := map[string]int{}
+		for n := 0; n < samples; {
+			backend := backendOf(get(t, client, c.name))
+			if time.Now().After(deadline) {
+				break
+			}
+			if backend == "b" || n > 0 { // The proxy has applied the update.
+				counts[backend]++
+				n++
+			}
+		}
+		check(t, s.Name+": "+c.name, counts, c.want)
+	}
+}
+
+// checkCount checks that n of one case's requests is the given percentage.
+func checkCount(t *testing.T, s *beside.Side, percentage float64, n int) {
+	t.Helper()
+	check(t, s.Name, map[string]int{"yes": n, "no": samples - n}, shares{"yes": percentage / 100, "no": 1 - percentage/100})
+}
+
+// checkEventually is like checkCount for events that can follow the response.
+func checkEventually(t *testing.T, s *beside.Side, percentage float64, count func() int) {
+	t.Helper()
+	least := (percentage/100 - tolerance(percentage/100, samples)) * samples
+	for deadline := time.Now().Add(30 * time.Second); float64(count()) < least && time.Now().Before(deadline); {
+		time.Sleep(10 * time.Millisecond)
+	}
+	checkCount(t, s, percentage, count())
+}
+
+// TestTCP covers the weights of a TCPRoute and of the endpoints behind it.
+func TestTCP(t *testing.T) {
+	lab := beside.Start(t, beside.Options{
+		Port:  mesh.TCP,
+		Serve: func(*beside.Side, *beside.Conn) {},
+		Edit: func(s *beside.Side, r *mesh.Resources) {
+			b := startBackends(t, s)
+			r.Clusters = append(r.Clusters, b.cluster("ab", policy("ROUND_ROBIN"), "a*3 b"), b.cluster("c", nil, "c"))
+			r.EachObject(func(o object) {
+				if o["stat_prefix"] == "tcp." {
+					delete(o, "rules") // The RBAC filter then allows all clients.
+				}
+				if name, _ := o["cluster"].(string); strings.HasPrefix(name, "inbound-vip|") {
+					delete(o, "cluster")
+					o["weighted_clusters"] = object{"clusters": []any{
+						object{"name": "ab", "weight": 4}, object{"name": "c", "weight": 1},
+					}}
+				}
+			})
+		},
+	})
+	lab.Each(func(s *beside.Side) {
+		counts := map[string]int{}
+		// The client closes a tunnel by resetting it. Batches keep each HBONE
+		// connection below the limit for rapid resets.
+		for range samples / 100 {
+			client := s.Client().HTTP(beside.Authority, false)
+			for range 100 {
+				counts[backendOf(get(t, client, ""))]++
+				client.CloseIdleConnections()
+			}
+		}
+		check(t, s.Name, counts, shares{"a": 0.6, "b": 0.2, "c": 0.2})
+	})
+}
