@@ -102,7 +102,32 @@ func (e *name) outcome() (*Host, error) {
 	if !e.known {
 		return nil, &NameError{Name: e.host, Err: e.err}
 	}
+	if e.Ejected() {
+		e.cluster.Stats.NoneHealthy.Add(1)
+		return nil, ErrNoHealthyHost
+	}
 	return e.Host, nil
+}
+
+// contains reports whether h is the host of a cached name.
+func (n *names) contains(h *Host) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	e := n.all[h.Key]
+	return e != nil && e.Host == h
+}
+
+// hosts returns the hosts of all names that have been resolved.
+func (n *names) hosts() []*Host {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	hosts := make([]*Host, 0, len(n.all))
+	for _, e := range n.all {
+		if e.known {
+			hosts = append(hosts, e.Host)
+		}
+	}
+	return hosts
 }
 
 // entry finds or makes the entry of a name, under the lock.

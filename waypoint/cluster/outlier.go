@@ -135,22 +135,46 @@ func (h *Host) Ejected() bool { return h.outlier.ejected.Load() }
 func (c *Cluster) eject(h *Host) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.hosts[h.Key] != h {
-		return
-	}
-	if v := c.view.Load(); c.ejectLocked(v, h) {
+	v := c.view.Load()
+	if c.isMemberLocked(v, h) && c.ejectLocked(v, h, len(c.membersLocked(v))) {
 		c.ejectedLocked(v)
 		c.reviewLocked(v.cfg.Outlier)
 	}
 }
 
-// ejectLocked ejects a host, if the cluster can spare it. The levels do not know that yet.
-func (c *Cluster) ejectLocked(v *view, h *Host) bool {
+// isMemberLocked reports whether h still belongs to the cluster.
+func (c *Cluster) isMemberLocked(v *view, h *Host) bool {
+	if v.names != nil {
+		return v.names.contains(h)
+	}
+	return c.hosts[h.Key] == h
+}
+
+// membersLocked returns the hosts that outlier detection applies to. The names
+// of a DYNAMIC_DNS cluster come and go without a new view, so for such a cluster
+// it also recounts the ejected hosts.
+func (c *Cluster) membersLocked(v *view) []*Host {
+	if v.names == nil {
+		return v.hosts
+	}
+	hosts := v.names.hosts()
+	c.ejected = 0
+	for _, h := range hosts {
+		if h.Ejected() {
+			c.ejected++
+		}
+	}
+	return hosts
+}
+
+// ejectLocked ejects h unless that would exceed max_ejection_percent of the
+// given number of members. The caller must update the levels.
+func (c *Cluster) ejectLocked(v *view, h *Host, members int) bool {
 	cfg := v.cfg.Outlier
 	if cfg == nil || v.original != nil || h.Ejected() {
 		return false
 	}
-	if (c.ejected+1)*100 > int(min(cfg.MaxEjectionPercent, 100))*len(v.hosts) {
+	if (c.ejected+1)*100 > int(min(cfg.MaxEjectionPercent, 100))*members {
 		c.Stats.EjectionsOverflow.Add(1)
 		return false
 	}
@@ -198,7 +222,8 @@ func (c *Cluster) review() {
 		return
 	}
 	now, changed, again := time.Now(), false, false
-	for _, h := range v.hosts {
+	hosts := c.membersLocked(v)
+	for _, h := range hosts {
 		switch s := &h.outlier; {
 		case h.Ejected() && !now.Before(s.until):
 			s.pardon()
@@ -208,10 +233,10 @@ func (c *Cluster) review() {
 			s.times--
 		}
 	}
-	if p := cfg.FailurePercentage; p != nil {
-		again = c.ejectByPercentage(v, p, &changed)
+	if cfg.FailurePercentage != nil {
+		again = c.ejectByPercentage(v, hosts, &changed)
 	}
-	for _, h := range v.hosts {
+	for _, h := range hosts {
 		again = again || h.Ejected() || h.outlier.times > 0
 	}
 	if changed {
@@ -234,7 +259,7 @@ func (t *tally) add(failed bool) {
 
 // count notes an outcome for the failure percentage: answers, and with split_external_local_origin_errors attempts to connect apart from them.
 func (h *Host) count(o Outcome) {
-	if v := h.cluster.view.Load(); v.original != nil || v.names != nil {
+	if h.cluster.view.Load().original != nil {
 		return // a client that asks for one host can be sent to no other
 	}
 	s := &h.outlier
@@ -250,7 +275,7 @@ func (h *Host) count(o Outcome) {
 	}
 	if c := h.cluster; !c.reviewing.Load() {
 		c.mu.Lock()
-		if cfg := c.Config().Outlier; cfg != nil && c.hosts[h.Key] == h {
+		if cfg := c.Config().Outlier; cfg != nil && c.isMemberLocked(c.view.Load(), h) {
 			c.reviewLocked(cfg)
 		}
 		c.mu.Unlock()
@@ -258,7 +283,8 @@ func (h *Host) count(o Outcome) {
 }
 
 // ejectByPercentage looks back at an interval, and tells whether there were any requests in it. changed is set when a host is ejected.
-func (c *Cluster) ejectByPercentage(v *view, cfg *program.FailurePercentage, changed *bool) (busy bool) {
+func (c *Cluster) ejectByPercentage(v *view, hosts []*Host, changed *bool) (busy bool) {
+	cfg := v.cfg.Outlier.FailurePercentage
 	answers, attempts := func(o *outlier) *tally { return &o.answers }, func(o *outlier) *tally { return &o.attempts }
 	for _, kind := range []struct {
 		of      func(*outlier) *tally
@@ -266,7 +292,7 @@ func (c *Cluster) ejectByPercentage(v *view, cfg *program.FailurePercentage, cha
 	}{{answers, cfg.Enforce}, {attempts, cfg.EnforceLocal}} {
 		enough := uint32(0)
 		var failing []*Host
-		for _, h := range v.hosts {
+		for _, h := range hosts {
 			t := kind.of(&h.outlier)
 			n, failed := t.all.Swap(0), t.failed.Swap(0) // the next interval begins
 			busy = busy || n > 0
@@ -284,7 +310,7 @@ func (c *Cluster) ejectByPercentage(v *view, cfg *program.FailurePercentage, cha
 			continue
 		}
 		for _, h := range failing {
-			if rand.Uint32N(100) < kind.enforce && c.ejectLocked(v, h) {
+			if rand.Uint32N(100) < kind.enforce && c.ejectLocked(v, h, len(hosts)) {
 				*changed = true
 			}
 		}
