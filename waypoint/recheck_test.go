@@ -17,6 +17,7 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
+	matchingv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/common/matching/v3"
 	httpauthzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
 	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
@@ -25,6 +26,7 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/genproto/googleapis/rpc/status"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/durationpb"
 )
 
@@ -229,6 +231,40 @@ func TestPerRouteGuardChange(t *testing.T) {
 	m.server.Recheck()
 	socket.echoes(t)
 	m.push(t, func() { m.editMain(disable("/public")) })
+	wantReset(t, socket.read)
+}
+
+// A policy inside an ExtensionWithMatcher cannot be evaluated again. It counts as
+// a guard, so a change of only its matcher drains open streams.
+func TestMatcherChangeDrains(t *testing.T) {
+	skipping := func(prefix string) func(*listenerv3.Listener) {
+		var wrapper matchingv3.ExtensionWithMatcher
+		must(t, protojson.Unmarshal([]byte(`{
+			"extension_config": {"name": "deny", "typed_config": {
+				"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC", "rules": {}}},
+			"xds_matcher": {"matcher_tree": {
+				"input": {"name": "path", "typed_config": {
+					"@type": "type.googleapis.com/envoy.type.matcher.v3.HttpRequestHeaderMatchInput", "header_name": ":path"}},
+				"prefix_match_map": {"map": {"`+prefix+`": {"action": {"name": "skip", "typed_config": {
+					"@type": "type.googleapis.com/envoy.extensions.filters.common.matcher.action.v3.SkipFilter"}}}}}}}}`), &wrapper))
+		return editHTTP(func(h *hcmv3.HttpConnectionManager) {
+			h.HttpFilters = slices.DeleteFunc(h.HttpFilters, func(f *hcmv3.HttpFilter) bool {
+				return f.GetName() == "ExtensionWithMatcher"
+			})
+			filterPart(&wrapper)(h)
+		})
+	}
+	m := sampleMesh(t, withoutPolicy, withoutTimeouts, skipping("/"))
+	m.drainTime = time.Nanosecond
+	m.hbonePod(podV1, httpApp(http.HandlerFunc(lasting)))
+	m.endpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	socket := m.client("sleep").websocket(t, "/hello/socket")
+
+	m.push(t, func() { m.editMain(unrelatedRoute()) })
+	m.server.Recheck()
+	socket.echoes(t)
+	m.push(t, func() { m.editMain(skipping("/public")) })
 	wantReset(t, socket.read)
 }
 

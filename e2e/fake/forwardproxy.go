@@ -1,32 +1,53 @@
 package fake
 
 import (
-	"bufio"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"strings"
 )
 
-// forwardProxy accepts a CONNECT request, writes its method and target into the
-// tunnel, and then echoes the client's bytes.
+// forwardProxy accepts tunnels by CONNECT or POST, over HTTP/1.1 or HTTP/2. It
+// writes the request's method and target into the tunnel, and then echoes the
+// client's bytes. It denies targets that start with "denied".
 func forwardProxy(_ *Pod, l net.Listener) {
-	for {
-		c, err := l.Accept()
+	protocols := new(http.Protocols)
+	protocols.SetHTTP1(true)
+	protocols.SetUnencryptedHTTP2(true)
+	server := &http.Server{Protocols: protocols, Handler: http.HandlerFunc(serveTunnel)}
+	_ = server.Serve(l) // It returns when the pod stops.
+	_ = server.Close()
+}
+
+func serveTunnel(w http.ResponseWriter, r *http.Request) {
+	control := http.NewResponseController(w)
+	greeting := r.Method + " " + r.Host + ";"
+	switch {
+	case strings.HasPrefix(r.Host, "denied"):
+		http.Error(w, "denied", http.StatusForbidden)
+		return
+	case r.ProtoMajor == 2:
+		greeting = "HTTP/2 " + greeting
+	case r.Method == http.MethodConnect:
+		c, buffered, err := control.Hijack()
 		if err != nil {
 			return
 		}
-		go func() {
-			defer func() { _ = c.Close() }()
-			b := bufio.NewReader(c)
-			r, err := http.ReadRequest(b)
-			if err != nil {
-				_, _ = io.WriteString(c, "no request;")
-				return
-			}
-			fmt.Fprintf(c, "HTTP/1.1 200 OK\r\n\r\n%s %s;", r.Method, r.Host)
-			_, _ = io.Copy(c, b)
-		}()
+		defer func() { _ = c.Close() }()
+		fmt.Fprint(c, "HTTP/1.1 200 OK\r\n\r\n", greeting)
+		_, _ = io.Copy(c, buffered)
+		return
+	}
+	_ = control.EnableFullDuplex() // HTTP/2 always is.
+	chunk := []byte(greeting)
+	for buffer := make([]byte, 4096); ; {
+		if _, err := w.Write(chunk); err != nil || control.Flush() != nil {
+			return
+		}
+		n, err := r.Body.Read(buffer)
+		if chunk = buffer[:n]; n == 0 && err != nil {
+			return
+		}
 	}
 }
-

@@ -111,4 +111,3 @@ func site(p *Pod, l net.Listener) {
 	_ = s.Serve(l)
 	_ = s.Close()
 }
-

@@ -2,9 +2,13 @@ package config
 
 import (
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	casev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/http/header_formatters/preserve_case/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 )
 
 // headerCase reads header_key_format: how names are written in HTTP/1.1. istiod sends preserve_case for both sides with ProxyConfig's
@@ -21,4 +25,16 @@ func (d *decoder) headerCase(o *corev3.Http1ProtocolOptions) header.Case {
 		}
 	}
 	return header.Case{}
+}
+
+// http1Requests compiles the options that change how HTTP/1.1 requests are parsed.
+func (c *chainCompiler) http1Requests(o *corev3.Http1ProtocolOptions, h *program.HTTP) {
+	h.RejectAbsoluteURL = !setting.Or(o.GetAllowAbsoluteUrl(), true)
+	if patterns := o.GetIgnoreHttp_11Upgrade(); len(patterns) > 0 {
+		names, err := route.CompileNames(&matcherv3.ListStringMatcher{Patterns: patterns})
+		if err != nil {
+			c.fail("http_protocol_options.ignore_http_11_upgrade: %w", err)
+		}
+		h.IgnoredUpgrades = &names
+	}
 }

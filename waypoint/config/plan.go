@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/withmatcher"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 
@@ -34,7 +35,8 @@ const (
 // roleOf returns the role of a filter by the type of its configuration.
 func roleOf(configType string) role {
 	switch configType {
-	case "envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder",
+	case "envoy.extensions.filters.http.decompressor.v3.Decompressor",
+		"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder",
 		"envoy.extensions.filters.http.grpc_web.v3.GrpcWeb",
 		"envoy.extensions.filters.http.header_mutation.v3.HeaderMutation",
 		"envoy.extensions.filters.http.header_to_metadata.v3.Config",
@@ -98,6 +100,15 @@ func newPlanEntry(f any, e extension, packed *anypb.Any) planEntry {
 		hashBytes(h, packed.GetValue())
 	default:
 		hashMessage(h, e.Message)
+	}
+	if wrapper, ok := f.(*withmatcher.Filter); ok {
+		// The wrapper is a guard, even around a policy. Its message includes the
+		// matcher, but not the code that a wrapped plugin runs.
+		for _, inner := range wrapper.Filters() {
+			if v, ok := inner.(filter.Versioned); ok {
+				hashBytes(h, []byte(v.Version()))
+			}
+		}
 	}
 	copy(entry.key[:], h.Sum(nil))
 	return entry

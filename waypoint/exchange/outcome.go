@@ -103,9 +103,11 @@ var (
 	badPath        = row(400, "", "path_normalization_failed", "", failures.BadRequest, "the path contains invalid characters or escaped slashes", 0, 0)
 	escapedPath    = row(307, "", "path_normalization_failed", "", failures.Unknown, "", 0, 0)
 	upgradeRefused = row(403, "", "upgrade_failed", "", failures.UpgradeRefused, "", 0, 0)
-	strictHeader   = row(400, "IH", "request_headers_failed_strict_check", "", failures.BadRequest, "", 0, 0)
-	overloaded     = row(503, "OM", "overload", "overload", failures.Overload, "", 0, 0)
-	brokenFilter   = row(500, "", "filter_error", "", failures.FilterFailed, "", 0, 0)
+	noClientIP     = row(0, "", "rejecting_because_detection_failed", "", failures.BadRequest,
+		"the header with the client's address is missing or invalid", 0, 0)
+	strictHeader = row(400, "IH", "request_headers_failed_strict_check", "", failures.BadRequest, "", 0, 0)
+	overloaded   = row(503, "OM", "overload", "overload", failures.Overload, "", 0, 0)
+	brokenFilter = row(500, "", "filter_error", "", failures.FilterFailed, "", 0, 0)
 
 	// The client gave up. Nobody gets an answer.
 	clientReset = row(0, "DR", "http2.remote_reset", "", failures.NoAnswer, "", 0, 0)
@@ -226,7 +228,7 @@ func (e *exchange) again(f *failure) bool {
 	case f.ending == unwanted: // decided when the answer was there
 	case e.clientGone() || e.headSent || !e.body.replayable():
 		return false
-	case (f.unsent || f.stale && idempotent(e.req.Method)) && !s.sentAgain:
+	case (f.unsent || f.stale && idempotent(e.req.Method) && !s.excluded) && !s.sentAgain:
 		s.sentAgain = true
 		e.env.Stats.Retries.Add(1)
 		return true

@@ -23,8 +23,7 @@ func (e *exchange) prepare() bool {
 		return false
 	}
 	e.sanitise()
-	e.findClient()
-	if !e.checkUpgrade() { // may route the request, so not before path and headers are what policy will see
+	if !e.findClient() || !e.checkUpgrade() { // may route the request, so not before path and headers are what policy will see
 		return false
 	}
 	if !e.http.Proxy100Continue { // istiod sets it, and leaves the answer to the backend
@@ -179,6 +178,11 @@ func (e *exchange) sanitise() {
 		}
 		return dropped.Has(f.ID) || f.ID == header.XForwardedClientCert && !e.keepsClientCert()
 	})
+	if routes := e.http.Routes; routes != nil {
+		for _, name := range routes.InternalOnlyHeaders {
+			h.Fields.DelName(name)
+		}
+	}
 	scheme := "http"
 	if e.x.Conn.TLS {
 		scheme = "https"
@@ -224,17 +228,21 @@ func (e *exchange) identify() {
 	e.rec.RequestID = h.Fields.Value(header.XRequestID)
 }
 
-// findClient says who the client is: Record.DownstreamRemote, by which policy, logs, rate limits and hashing go. As in Envoy:
+// findClient sets Record.DownstreamRemote, the client address that policies,
+// logs, rate limits and hashing use. It returns false if it has rejected the
+// request. As in Envoy, the address depends on the connection manager:
 //
-//   - use_remote_address false, as istiod has it: the last address of x-forwarded-for, or one further to the front for each of
-//     xff_num_trusted_hops. The header is passed on as it came.
-//   - true: the peer; with trusted hops the address that the first of them was asked by. The backend is told, see tellClient.
+//   - By default, it is the last entry of X-Forwarded-For, or one further to the
+//     left for each trusted hop. The header is forwarded unchanged.
+//   - With use_remote_address, the peer counts as the last entry.
+//   - With original_ip_detection_extensions, see detectClient.
 //
-// Where the header has no such address, it is the peer. A CONNECT is always the peer's, for ipBlocks go by its address. Where
-// [Env.Gateways] are named, nobody else's header counts: then a policy that denies still looks at it.
-func (e *exchange) findClient() {
+// If there is no such address, the client is the peer. For a CONNECT request it
+// always is, because ipBlocks match that address. If [Env.Gateways] is set, the
+// headers of other peers are not trusted, although DENY policies still see them.
+func (e *exchange) findClient() bool {
 	if e.req.Method == http.MethodConnect {
-		return
+		return true
 	}
 	r, fields, hops := &e.rec, &e.req.Fields, int(e.http.XFFTrustedHops)
 	believed := e.env.Gateways.Include(r.PeerPrincipal)
@@ -244,7 +252,18 @@ func (e *exchange) findClient() {
 	if e.http.UseRemoteAddress {
 		hops-- // the peer is the last of them
 	}
-	if client, ok := forwardedFor(fields, hops); ok && believed {
+	client, ok := forwardedFor(fields, hops)
+	if len(e.http.AddressDetectors) > 0 {
+		var status int
+		if client, status = e.detectClient(); status != 0 {
+			rejection := noClientIP.reply()
+			rejection.Status = status
+			e.reply(rejection)
+			return false
+		}
+		ok = client.IsValid()
+	}
+	if ok && believed {
 		r.DownstreamRemote, r.DownstreamDirectRemote = netip.AddrPortFrom(client, 0), e.x.Conn.Remote
 	} else if ok {
 		e.x.Claimed = client
@@ -252,17 +271,14 @@ func (e *exchange) findClient() {
 	if e.http.UseRemoteAddress {
 		e.tellClient()
 	}
+	return true
 }
 
 // tellClient tells the backend who the client is, as a proxy at the edge of a mesh does.
 func (e *exchange) tellClient() {
 	fields := &e.req.Fields
-	if peer := e.x.Conn.Remote.Addr().Unmap(); peer.IsValid() && !e.http.SkipXFFAppend {
-		list, _ := fields.Joined("x-forwarded-for")
-		if list != "" {
-			list += ","
-		}
-		fields.Set(header.XForwardedFor, list+peer.String())
+	if !e.http.SkipXFFAppend {
+		e.appendPeer()
 	}
 	client := e.rec.DownstreamRemote.Addr()
 	if !e.rec.DownstreamDirectRemote.IsValid() {
@@ -287,6 +303,5 @@ func forwardedFor(fields *header.Fields, behind int) (netip.Addr, bool) {
 		}
 		list = list[:comma]
 	}
-	a, err := netip.ParseAddr(strings.Trim(list[strings.LastIndexByte(list, ',')+1:], " \t"))
-	return a, err == nil && a.Zone() == ""
+	return parseClient(list[strings.LastIndexByte(list, ',')+1:])
 }

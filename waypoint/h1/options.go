@@ -15,6 +15,15 @@ type Options struct {
 	// The connection is closed after each.
 	AcceptHTTP10 bool
 
+	// IgnoredUpgrades selects protocols to remove from a request's Upgrade header
+	// (ignore_http_11_upgrade). If none is left, the request is an ordinary one.
+	// It may be nil.
+	IgnoredUpgrades interface{ Match(protocol string) bool }
+
+	// RejectAbsoluteURL leaves a request target in absolute form unparsed in the
+	// path, where the caller rejects it (allow_absolute_url set to false).
+	RejectAbsoluteURL bool
+
 	// MaxHeadBytes bounds the heads that are read, and their trailers: target, names and values together (max_request_headers_kb,
 	// max_response_headers_kb). 0: Envoy's default, which is 60 KiB for requests and 80 KiB for responses.
 	MaxHeadBytes int

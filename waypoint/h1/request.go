@@ -27,7 +27,9 @@ func parseRequest(b []byte, buf *buffer, h *message.Head, l *Options) (framing, 
 	if err != nil {
 		return fr, err
 	}
-	if err = parseTarget(text[target[0]:target[1]], h); err != nil {
+	if t := text[target[0]:target[1]]; l.RejectAbsoluteURL && method != "CONNECT" {
+		h.Path = t
+	} else if err = parseTarget(t, h); err != nil {
 		return fr, err
 	}
 	if err = c.takeHost(h); err != nil {
@@ -38,7 +40,23 @@ func parseRequest(b []byte, buf *buffer, h *message.Head, l *Options) (framing, 
 	}
 	fr.keepAlive = version == message.HTTP11 && !c.connection.close
 	fr.expect = h.Fields.Has(header.Expect) && strings.EqualFold(h.Fields.Value(header.Expect), "100-continue")
+	if c.upgrade != "" && l.IgnoredUpgrades != nil {
+		c.removeUpgrades(l.IgnoredUpgrades.Match)
+	}
 	return fr, c.takeUpgrade(h, &fr)
+}
+
+// removeUpgrades removes the ignored protocols from the Upgrade header.
+func (c *collected) removeUpgrades(ignored func(protocol string) bool) {
+	var kept []string
+	for protocol := range strings.SplitSeq(c.upgrade, ",") {
+		if protocol = strings.Trim(protocol, " \t"); protocol != "" && !ignored(protocol) {
+			kept = append(kept, protocol)
+		}
+	}
+	if c.upgrade = strings.Join(kept, ","); c.upgrade == "" {
+		c.upgrades = 0
+	}
 }
 
 // requestLine splits and checks the first line of b, which has all of it: method SP target SP version CRLF, with exactly one

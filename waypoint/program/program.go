@@ -123,6 +123,15 @@ type HTTP struct {
 	// These make the authority another one before filters and routes see it. The matching port is the one that the client has dialled.
 	StripAnyPort, StripMatchingPort, StripHostDot bool
 
+	// AddressDetectors find the client's address in place of UseRemoteAddress and
+	// XFFTrustedHops (original_ip_detection_extensions). They are tried in order.
+	AddressDetectors []AddressDetector
+	// IgnoredUpgrades matches the Upgrade protocols that are removed from HTTP/1.1
+	// requests (ignore_http_11_upgrade). It is nil if there are none.
+	IgnoredUpgrades *route.Names
+	// RejectAbsoluteURL is true if allow_absolute_url is false.
+	RejectAbsoluteURL bool
+
 	UseRemoteAddress     bool
 	XFFTrustedHops       uint32
 	ClientCert           hcmv3.HttpConnectionManager_ForwardClientCertDetails // what becomes of x-forwarded-client-cert
@@ -170,6 +179,24 @@ type HTTP struct {
 	Tracer *tracing.Tracer   // nil: no tracing
 }
 
+// An AddressDetector reads the client's address from a request header.
+type AddressDetector struct {
+	// Header is the lower-case name of a header that contains only the address. If
+	// it is empty, the detector reads X-Forwarded-For.
+	Header string
+	// RejectStatus is the status for a request without a valid Header. If it is 0,
+	// the next detector is tried.
+	RejectStatus int
+
+	// TrustedHops is the number of X-Forwarded-For entries to skip from the right.
+	TrustedHops int
+	// TrustedRanges replaces TrustedHops if it is not empty. The peer must be in one
+	// of the ranges, and the client is the last entry that is not.
+	TrustedRanges []netip.Prefix
+	// AppendPeer adds the peer's address to X-Forwarded-For.
+	AppendPeer bool
+}
+
 // Filter is a filter with what else it does, nil where it does nothing: looked up once instead of for each request.
 type Filter struct {
 	filter.HTTP
@@ -202,8 +229,9 @@ type TCP struct {
 	NamePort uint16
 	// ConnectAttempts is how often a connection is tried, each time with an endpoint picked anew (max_connect_attempts).
 	ConnectAttempts int
-	// Tunnel is set when each session leaves as a CONNECT of its own (tunneling_config).
-	Tunnel bool
+	// Tunnel is the request that opens each session if the cluster's endpoints are
+	// forward proxies (tunneling_config). It is nil otherwise.
+	Tunnel *Connect
 	Logs   []filter.AccessLog
 	Wanted telemetry.Details // by the logs
 }

@@ -127,6 +127,9 @@ func (c *compiler) compile(rc *routev3.RouteConfiguration) (*Config, error) {
 		IgnorePathParameters:            rc.GetIgnorePathParametersInPathMatching(),
 		hosts:                           hostTable{ignorePort: rc.GetIgnorePortInHostMatching()},
 	}
+	for _, name := range rc.GetInternalOnlyHeaders() {
+		cfg.InternalOnlyHeaders = append(cfg.InternalOnlyHeaders, strings.ToLower(name))
+	}
 	cfg.hosts.header = strings.ToLower(rc.GetVhostHeader())
 	c.audit(rc.ProtoReflect(), "")
 	err := c.level(&cfg.Level, "", rc.GetRequestHeadersToAdd(), rc.GetRequestHeadersToRemove(),

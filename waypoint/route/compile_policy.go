@@ -80,7 +80,7 @@ func (c *compiler) retry(p *routev3.RetryPolicy, path string) (*Retry, error) {
 			r.RetriableHeaders = append(r.RetriableHeaders, h)
 		}
 	}
-	return r, nil
+	return r, c.retryByHeaders(r, p, path)
 }
 
 // mirrors compiles the route's mirror policies or, if it has none, the virtual host's or the route configuration's.
@@ -97,8 +97,10 @@ func (c *compiler) mirrors(a *routev3.RouteAction, path string, v *routev3.Virtu
 		if (p.GetCluster() == "") == (p.GetClusterHeader() == "") {
 			return nil, errors.New(here + ": exactly one of cluster and cluster_header must be set")
 		}
-		if p.GetCluster() == "" {
-			continue // reported by the audit
+		if p.GetCluster() == "" || len(p.GetRequestHeadersMutations()) > 0 || p.GetHostRewriteLiteral() != "" {
+			// An unchanged copy could expose credentials or reach the wrong host. The
+			// census reports these fields.
+			continue
 		}
 		m := Mirror{Cluster: p.GetCluster(), Part: Fraction{100, 100}, HostSuffix: !p.GetDisableShadowHostSuffixAppend(),
 			TraceSampled: optional(p.GetTraceSampled())}

@@ -35,6 +35,10 @@ type Config struct {
 	// ChangesResponses: a header is added to responses or taken off, somewhere in it.
 	ChangesResponses bool
 
+	// InternalOnlyHeaders are removed from every request before filters see it,
+	// because no client counts as internal. The names are in lower case.
+	InternalOnlyHeaders []string
+
 	// IgnorePathParameters is ignore_path_parameters_in_path_matching: routes and policy see the path without them.
 	IgnorePathParameters bool
 }
@@ -217,6 +221,13 @@ type Retry struct {
 	BackoffBase        time.Duration // Envoy's default is 25 ms
 	BackoffMax         time.Duration // default 10 × base
 	RetriableHeaders   []HeaderMatch
+	// RequestHeaders is retriable_request_headers. If it is not nil, only requests
+	// that match one of its entries are retried. See [Retry.Allows].
+	RequestHeaders []HeaderMatch
+	// ResetHeaders are the response headers that can set the delay before a retry,
+	// up to MaxResetDelay (rate_limited_retry_back_off). See [Retry.ResetDelay].
+	ResetHeaders  []ResetHeader
+	MaxResetDelay time.Duration
 }
 
 // HashPolicy is one source of a request's hash.

@@ -236,11 +236,6 @@ func TestConnecting(t *testing.T) {
 			m.begin()
 			m.want(reset, nobody, "after 0s NFCF config_refused, refused_config a socket that is not known")
 		},
-		"nor can the tunnel": func(m *mesh) {
-			m.tcp.Tunnel = true
-			m.begin()
-			m.want(reset, nobody, "after 0s NFCF config_refused, refused_config tcp_proxy.tunneling_config is not supported on a Service's filter chain")
-		},
 		"it has as many connections as it may": func(m *mesh) {
 			m.cluster.Limits.MaxConnections = 0
 			m.begin()

@@ -144,7 +144,6 @@ func TestSessions(t *testing.T) {
 		{name: "no endpoint", chain: program.Chain{TCP: &program.TCP{Clusters: []program.WeightedCluster{{Name: "empty"}}}}, flag: telemetry.FlagNoHealthyUpstream, reports: 1},
 		{name: "nobody listens", chain: program.Chain{TCP: &program.TCP{Clusters: []program.WeightedCluster{{Name: "closed"}}}}, flag: telemetry.FlagUpstreamConnectionFailure, reports: 1},
 		{name: "too many connections", chain: program.Chain{TCP: &program.TCP{Clusters: []program.WeightedCluster{{Name: "full"}}}}, flag: telemetry.FlagUpstreamOverflow, reports: 1},
-		{name: "a tunnel that is not honoured", chain: program.Chain{TCP: &program.TCP{Clusters: toServer, Tunnel: true}}, details: "config_refused", flag: telemetry.FlagNoFilterConfigFound, reports: 1},
 		{name: "a refused chain", chain: program.Chain{TCP: &program.TCP{Clusters: toServer}, Refused: io.ErrUnexpectedEOF}, details: "config_refused", flag: telemetry.FlagNoFilterConfigFound, reports: 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

@@ -56,6 +56,8 @@ func filterTables() string {
 		fmt.Fprintf(&b, "| `%s` | `%s` | %s |\n", filterName(name), name, perRoute)
 	}
 
+	b.WriteString("\n`ExtensionWithMatcher` can wrap any of these filters, or the `composite` filter. ")
+	b.WriteString("Its matcher can read request headers, query parameters, filter state, IP addresses and the destination port.\n")
 	b.WriteString("\n## Supported network filters\n\n")
 	b.WriteString("Every filter chain ends with `http_connection_manager` or `tcp_proxy`. These filters can precede it:\n\n")
 	b.WriteString("| Filter | Configuration type | Notes |\n|---|---|---|\n")

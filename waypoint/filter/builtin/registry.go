@@ -8,7 +8,7 @@
 //
 //   - redis_proxy, mysql_proxy and other filters that change what the backend gets.
 //
-// What cannot deny and is not here, such as a decompressor, is named in fields/fields.txt: its chain works without it.
+// What cannot deny and is not here, such as a cache, is named in fields/fields.txt: its chain works without it.
 //
 // It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
 package builtin
@@ -34,6 +34,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/cors"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/csrf"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/decompressor"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/extauthz"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/extproc"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/fault"
@@ -107,6 +108,7 @@ func Registry(d Dependencies) filter.Registry {
 		Decisions: d.Decisions, Denials: d.Denials, Budget: d.Budget, Log: d.Log,
 	}
 	peers := peermetadata.Options{Peer: d.Peer, Network: d.Network, Baggage: d.Baggage}
+	decompression := decompressor.Options{Stats: d.Stats, Budget: d.Budget, Libraries: d.Compression}
 	return filter.Registry{
 		HTTP: map[string]filter.Compiler[filter.HTTP]{
 			"envoy.extensions.filters.http.rbac.v3.RBAC":                                rbac.HTTP(policy),
@@ -116,6 +118,7 @@ func Registry(d Dependencies) filter.Registry {
 			"envoy.extensions.filters.http.grpc_web.v3.GrpcWeb":                         grpcweb.HTTP(),
 			"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder":  grpcjson.HTTP(),
 			"envoy.extensions.filters.http.compressor.v3.Compressor":                    compressor.HTTP(compressor.Options{Stats: d.Stats, Libraries: d.Compression}),
+			"envoy.extensions.filters.http.decompressor.v3.Decompressor":                decompressor.HTTP(decompression),
 			"envoy.extensions.filters.http.fault.v3.HTTPFault":                          fault.HTTP(d.Stats),
 			"envoy.extensions.filters.http.cors.v3.Cors":                                cors.HTTP(d.Stats),
 			"envoy.extensions.filters.http.header_mutation.v3.HeaderMutation":           headermutation.HTTP(d.Format),

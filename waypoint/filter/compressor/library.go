@@ -1,6 +1,7 @@
 package compressor
 
 import (
+	"bufio"
 	"bytes"
 	"fmt"
 	"io"
@@ -20,7 +21,13 @@ type Library struct {
 	Encoding, Stats string
 	// Compile reads a configuration. What it leaves out is in the notes.
 	Compile func(config proto.Message) (Settings, error)
+	// Open is used by the decompressor filter. It may be nil.
+	Open Opener
 }
+
+// An Opener returns a reader that decompresses r, which is not empty. It calls
+// reserve with the memory that the reader needs, and fails if reserve does.
+type Opener func(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error)
 
 // Settings are a library's configuration, compiled.
 type Settings struct {

@@ -5,6 +5,7 @@
 package brotli
 
 import (
+	"bufio"
 	"errors"
 	"io"
 
@@ -27,7 +28,7 @@ const (
 // Libraries returns the library under the type of its configuration, for [compressor.Options].
 func Libraries() map[string]compressor.Library {
 	return map[string]compressor.Library{
-		"envoy.extensions.compression.brotli.compressor.v3.Brotli": {Encoding: "br", Stats: "brotli", Compile: compile},
+		"envoy.extensions.compression.brotli.compressor.v3.Brotli": {Encoding: "br", Stats: "brotli", Compile: compile, Open: open},
 	}
 }
 
@@ -41,4 +42,24 @@ func compile(config proto.Message) (compressor.Settings, error) {
 		New:    func(w io.Writer) compressor.Writer { return brotli.NewWriterOptions(w, o) },
 		Memory: 4<<20 + 4<<o.LGWin, // more than was measured for any quality
 	}, nil
+}
+
+// decoderTables covers the buffers and Huffman tables of a decoder.
+const decoderTables = 1 << 20
+
+func open(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error) {
+	start, err := r.Peek(1)
+	if err != nil {
+		return nil, err
+	}
+	// The first bits encode the window size (RFC 7932, section 9.1). Windows of
+	// 17 bits or less are all counted as 17.
+	bits := 17
+	if start[0]&1 != 0 {
+		bits += int(start[0] >> 1 & 7)
+	}
+	if err := reserve(1<<bits + decoderTables); err != nil {
+		return nil, err
+	}
+	return brotli.NewReader(r), nil
 }

@@ -1,0 +1,139 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/withmatcher"
+	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/setting"
+
+	xdsv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
+	matchingv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/common/matching/v3"
+	actionv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/matcher/action/v3"
+	compositev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/composite/v3"
+	routerv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/router/v3"
+)
+
+const (
+	typeComposite = "envoy.extensions.filters.http.composite.v3.Composite"
+
+	// wrappedFilter precedes the type of a filter in the name table if the filter is
+	// inside an ExtensionWithMatcher.
+	wrappedFilter = "\x00wrapped "
+)
+
+// withMatcher compiles an ExtensionWithMatcher named name.
+func (c *chainCompiler) withMatcher(name string, m *matchingv3.ExtensionWithMatcher, h *program.HTTP) (filter.HTTP, error) {
+	packed := m.GetExtensionConfig().GetTypedConfig()
+	e, err := c.any(packed)
+	if err != nil {
+		return nil, fmt.Errorf("extension_config: %w", err)
+	}
+	f := &withmatcher.Filter{Named: filter.Named(name)}
+	if e.Type != typeComposite {
+		if f.Default.Filters, err = c.innerFilter(nil, name, packed, h); err != nil {
+			return nil, fmt.Errorf("extension_config: %w", err)
+		}
+	}
+	tree := m.GetXdsMatcher()
+	if old := m.GetMatcher(); tree == nil && old != nil { //nolint:staticcheck // Deprecated, but still in use.
+		tree = new(xdsv3.Matcher)
+		if err := withmatcher.Convert(old, tree); err != nil {
+			return nil, fmt.Errorf("matcher: %w", err)
+		}
+	}
+	if tree != nil {
+		if f.Matcher, err = c.filterMatcher(name, e.Type, tree, h); err != nil {
+			return nil, err
+		}
+	}
+	return f, nil
+}
+
+// nameTableEntry returns the entry of a filter in the name table.
+func (c *chainCompiler) nameTableEntry(e extension) string {
+	m, ok := e.Message.(*matchingv3.ExtensionWithMatcher)
+	if !ok {
+		return e.Type
+	}
+	inner, _ := c.any(m.GetExtensionConfig().GetTypedConfig()) //nolint:errcheck // withMatcher reports it.
+	return wrappedFilter + inner.Type
+}
+
+// routeMatcher compiles the matcher with which a route replaces that of the
+// named filter.
+func (c *chainCompiler) routeMatcher(name string, m *matchingv3.ExtensionWithMatcherPerRoute) (any, error) {
+	innerType, ok := strings.CutPrefix(c.named[name], wrappedFilter)
+	if !ok {
+		return nil, errors.New("the filter is not an ExtensionWithMatcher")
+	}
+	if m.GetXdsMatcher() == nil {
+		return filter.Switch(true), nil
+	}
+	return c.filterMatcher(name, innerType, m.GetXdsMatcher(), c.out.out.HTTP)
+}
+
+// filterMatcher compiles the matcher for a wrapped filter of the given type.
+func (c *chainCompiler) filterMatcher(name, innerType string, tree *xdsv3.Matcher, h *program.HTTP) (*withmatcher.Matcher, error) {
+	m, err := withmatcher.Compile(tree, func(config *anypb.Any) (*withmatcher.Action, error) {
+		e, err := c.any(config)
+		if err != nil {
+			return nil, err
+		}
+		switch action := e.Message.(type) {
+		case *actionv3.SkipFilter:
+			return &withmatcher.Action{}, nil
+		case *compositev3.ExecuteFilterAction:
+			if innerType != typeComposite {
+				return nil, errors.New("ExecuteFilterAction requires the composite filter")
+			}
+			return c.executeAction(name, action, h)
+		}
+		return nil, typeError(e)
+	})
+	if err != nil {
+		return nil, fmt.Errorf("xds_matcher: %w", err)
+	}
+	return m, nil
+}
+
+// executeAction compiles the filters that a composite filter delegates to.
+func (c *chainCompiler) executeAction(name string, m *compositev3.ExecuteFilterAction, h *program.HTTP) (*withmatcher.Action, error) {
+	c.extra = append(c.extra, m) // The census does not look into matchers.
+	configs := m.GetFilterChain().GetTypedConfig()
+	if len(configs) == 0 {
+		configs = append(configs, m.GetTypedConfig())
+	}
+	action := new(withmatcher.Action)
+	if p := m.GetSamplePercent(); p != nil {
+		numerator, denominator := setting.Fraction(p.GetDefaultValue())
+		action.Unsampled = 1 - float64(numerator)/float64(denominator)
+	}
+	for _, config := range configs {
+		var err error
+		if action.Filters, err = c.innerFilter(action.Filters, name, config.GetTypedConfig(), h); err != nil {
+			return nil, fmt.Errorf("filter %q: %w", config.GetName(), err)
+		}
+	}
+	return action, nil
+}
+
+// innerFilter compiles a filter inside an ExtensionWithMatcher and appends it to
+// list, unless it has no effect.
+func (c *chainCompiler) innerFilter(list []filter.HTTP, name string, packed *anypb.Any, h *program.HTTP) ([]filter.HTTP, error) {
+	e, f, err := c.httpFilter(name, packed, h)
+	switch e.Message.(type) {
+	case *routerv3.Router, *matchingv3.ExtensionWithMatcher:
+		return nil, fmt.Errorf("%s is not supported inside ExtensionWithMatcher", e.Type)
+	}
+	if err != nil || f == nil {
+		return list, err
+	}
+	c.noted(fmt.Sprintf("http_filters %q", name), f)
+	return append(list, f), nil
+}

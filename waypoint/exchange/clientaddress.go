@@ -1,0 +1,76 @@
+package exchange
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/program"
+)
+
+// detectClient runs the connection manager's address detectors and returns the
+// first address that one of them finds. The address is invalid if none does.
+// rejectStatus is not 0 if a detector rejects the request.
+func (e *exchange) detectClient() (client netip.Addr, rejectStatus int) {
+	fields := &e.req.Fields
+	for i := range e.http.AddressDetectors {
+		d := &e.http.AddressDetectors[i]
+		client, ok := detect(d, fields, e.x.Conn.Remote.Addr().Unmap())
+		if d.AppendPeer {
+			e.appendPeer()
+		}
+		if ok {
+			return client, 0
+		}
+		if d.RejectStatus != 0 {
+			return netip.Addr{}, d.RejectStatus
+		}
+	}
+	return netip.Addr{}, 0
+}
+
+// detect returns the client's address according to d, or false if there is none.
+func detect(d *program.AddressDetector, fields *header.Fields, peer netip.Addr) (netip.Addr, bool) {
+	switch {
+	case d.Header != "":
+		value, _ := fields.Get(d.Header)
+		return parseClient(value)
+	case len(d.TrustedRanges) == 0:
+		return forwardedFor(fields, d.TrustedHops)
+	}
+	trusted := func(a netip.Addr) bool {
+		return slices.ContainsFunc(d.TrustedRanges, func(p netip.Prefix) bool { return p.Contains(a) })
+	}
+	if !trusted(peer) {
+		return netip.Addr{}, false
+	}
+	list, _ := fields.Joined("x-forwarded-for")
+	for {
+		comma := strings.LastIndexByte(list, ',')
+		client, ok := parseClient(list[comma+1:])
+		if !ok || comma < 0 || !trusted(client) {
+			return client, ok
+		}
+		list = list[:comma]
+	}
+}
+
+// parseClient parses an IP address without a port, brackets or a zone.
+func parseClient(s string) (netip.Addr, bool) {
+	a, err := netip.ParseAddr(strings.Trim(s, " \t"))
+	return a, err == nil && a.Zone() == ""
+}
+
+// appendPeer adds the address of the connection's peer to X-Forwarded-For.
+func (e *exchange) appendPeer() {
+	peer := e.x.Conn.Remote.Addr().Unmap()
+	if !peer.IsValid() {
+		return
+	}
+	list, _ := e.req.Fields.Joined("x-forwarded-for")
+	if list != "" {
+		list += ","
+	}
+	e.req.Fields.Set(header.XForwardedFor, list+peer.String())
+}

@@ -1,0 +1,124 @@
+// Package withmatcher implements Envoy's ExtensionWithMatcher. It chooses for
+// each request whether a filter is skipped, or which filters a composite filter
+// runs.
+//
+// The choice is made once, when the request reaches the filter, and also applies
+// to the response. A matcher that reads anything but the request and its
+// connection is a compile error, so the chain fails closed.
+//
+// It is internal to the proxy and may change in any release; see
+// docs/reference/compatibility.md.
+package withmatcher
+
+import (
+	"math/rand/v2"
+	"slices"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// An Action is the result of a match.
+type Action struct {
+	// Filters run in place of the default ones. The list is empty for SkipFilter.
+	Filters []filter.HTTP
+	// Unsampled is the fraction of matching requests, from 0 to 1, for which no
+	// filter runs.
+	Unsampled float64
+}
+
+// A Filter runs the filters that its matcher selects.
+type Filter struct {
+	filter.Named
+	// Matcher may be nil. A route can replace it with a *Matcher as its per-route
+	// configuration.
+	Matcher *Matcher
+	// Default runs if nothing matches. It has the wrapped filter, or no filter if
+	// that is a composite.
+	Default Action
+}
+
+// selection is the part of an Action's filters that a request has reached.
+type selection struct {
+	filters []filter.HTTP
+	ran     int
+}
+
+func (f *Filter) choose(x *filter.Exchange) *selection {
+	action := filter.At(x, f.Name(), f.Matcher).match(x)
+	if action == nil {
+		action = &f.Default
+	}
+	if action.Unsampled > 0 && rand.Float64() < action.Unsampled { //nolint:gosec // Sampling needs no secrecy.
+		return &selection{}
+	}
+	return &selection{filters: action.Filters}
+}
+
+// Request implements [filter.HTTP].
+func (f *Filter) Request(x *filter.Exchange) filter.Action {
+	s := f.choose(x)
+	x.SetLocal(f, s)
+	for _, inner := range s.filters {
+		s.ran++
+		if action := inner.Request(x); action != filter.Continue {
+			return action
+		}
+	}
+	return filter.Continue
+}
+
+// Response implements [filter.Responder].
+func (f *Filter) Response(x *filter.Exchange) {
+	if s, ok := x.Local(f).(*selection); ok {
+		s.respond(x)
+	}
+}
+
+// ResponseAlone implements [filter.Bystander].
+func (f *Filter) ResponseAlone(x *filter.Exchange) { f.choose(x).respond(x) }
+
+// respond passes the response through the filters in reverse order.
+func (s *selection) respond(x *filter.Exchange) {
+	for i, inner := range slices.Backward(s.filters) {
+		if r, ok := inner.(filter.Responder); ok && i < s.ran {
+			r.Response(x)
+		} else if b, ok := inner.(filter.Bystander); ok && i >= s.ran {
+			b.ResponseAlone(x)
+		}
+		if x.Replied() {
+			return
+		}
+	}
+}
+
+// Finish implements [filter.Finisher].
+func (f *Filter) Finish(x *filter.Exchange) {
+	filters := f.Default.Filters // The request may not have reached the matcher.
+	if s, ok := x.Local(f).(*selection); ok {
+		filters = s.filters
+	}
+	for _, inner := range filters {
+		if finisher, ok := inner.(filter.Finisher); ok {
+			finisher.Finish(x)
+		}
+	}
+}
+
+// Filters returns all filters that f can run, except those that only a route's
+// matcher selects.
+func (f *Filter) Filters() []filter.HTTP {
+	if f.Matcher == nil {
+		return f.Default.Filters
+	}
+	return slices.Concat(f.Default.Filters, f.Matcher.filters)
+}
+
+// Policies implements [filter.Enforcer].
+func (f *Filter) Policies() (names []string) {
+	for _, inner := range f.Filters() {
+		if e, ok := inner.(filter.Enforcer); ok {
+			names = append(names, e.Policies()...)
+		}
+	}
+	return names
+}

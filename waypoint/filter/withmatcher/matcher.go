@@ -1,0 +1,221 @@
+package withmatcher
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+
+	xdsv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
+	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
+)
+
+// A Matcher is a compiled xds.type.matcher.v3.Matcher. It is safe for
+// concurrent use.
+type Matcher struct {
+	root    node
+	filters []filter.HTTP // of all actions
+}
+
+// A node returns the action for a request, or nil if it has none. As in Envoy,
+// the search then continues with the next candidate.
+type node func(x *filter.Exchange) *Action
+
+type predicate func(x *filter.Exchange) bool
+
+// match returns the action for a request, or nil. m may be nil.
+func (m *Matcher) match(x *filter.Exchange) *Action {
+	if m == nil {
+		return nil
+	}
+	return m.root(x)
+}
+
+// Compile compiles a matcher. It calls action for each of its actions.
+func Compile(m *xdsv3.Matcher, action func(config *anypb.Any) (*Action, error)) (*Matcher, error) {
+	if err := m.Validate(); err != nil {
+		return nil, err
+	}
+	c := &compiler{action: action}
+	root, err := c.matcher(m)
+	if err != nil {
+		return nil, err
+	}
+	return &Matcher{root: root, filters: c.filters}, nil
+}
+
+type compiler struct {
+	action  func(config *anypb.Any) (*Action, error)
+	filters []filter.HTTP
+}
+
+// firstOf returns a node that tries the given nodes in order.
+func firstOf(nodes []node) node {
+	return func(x *filter.Exchange) *Action {
+		for _, n := range nodes {
+			if a := n(x); a != nil {
+				return a
+			}
+		}
+		return nil
+	}
+}
+
+func (c *compiler) matcher(m *xdsv3.Matcher) (node, error) {
+	var nodes []node
+	for i, entry := range m.GetMatcherList().GetMatchers() {
+		holds, err := compilePredicate(entry.GetPredicate())
+		if err != nil {
+			return nil, fmt.Errorf("matcher_list.matchers[%d].predicate: %w", i, err)
+		}
+		next, err := c.onMatch(entry.GetOnMatch())
+		if err != nil {
+			return nil, fmt.Errorf("matcher_list.matchers[%d].on_match: %w", i, err)
+		}
+		nodes = append(nodes, func(x *filter.Exchange) *Action {
+			if !holds(x) {
+				return nil
+			}
+			return next(x)
+		})
+	}
+	if t := m.GetMatcherTree(); t != nil {
+		n, err := c.tree(t)
+		if err != nil {
+			return nil, fmt.Errorf("matcher_tree: %w", err)
+		}
+		nodes = append(nodes, n)
+	}
+	if m.GetOnNoMatch() != nil {
+		n, err := c.onMatch(m.GetOnNoMatch())
+		if err != nil {
+			return nil, fmt.Errorf("on_no_match: %w", err)
+		}
+		nodes = append(nodes, n)
+	}
+	return firstOf(nodes), nil
+}
+
+func (c *compiler) tree(t *xdsv3.Matcher_MatcherTree) (node, error) {
+	read, err := compileInput(t.GetInput().GetTypedConfig())
+	if err != nil {
+		return nil, err
+	}
+	entries, byPrefix := t.GetExactMatchMap().GetMap(), t.GetPrefixMatchMap() != nil
+	if byPrefix {
+		entries = t.GetPrefixMatchMap().GetMap()
+	} else if entries == nil {
+		return nil, errors.New("only exact_match_map and prefix_match_map are supported")
+	}
+	// In descending order, a key comes before its own prefixes.
+	keys := slices.Sorted(maps.Keys(entries))
+	slices.Reverse(keys)
+	nodes := make(map[string]node, len(keys))
+	for _, key := range keys {
+		if nodes[key], err = c.onMatch(entries[key]); err != nil {
+			return nil, fmt.Errorf("map[%q]: %w", key, err)
+		}
+	}
+	return func(x *filter.Exchange) *Action {
+		value, ok := read(x)
+		if !ok {
+			return nil
+		}
+		if !byPrefix {
+			if next := nodes[value]; next != nil {
+				return next(x)
+			}
+			return nil
+		}
+		for _, key := range keys {
+			if strings.HasPrefix(value, key) {
+				if a := nodes[key](x); a != nil {
+					return a
+				}
+			}
+		}
+		return nil
+	}, nil
+}
+
+func (c *compiler) onMatch(m *xdsv3.Matcher_OnMatch) (node, error) {
+	switch {
+	case m.GetKeepMatching():
+		return nil, errors.New("keep_matching is not supported")
+	case m.GetMatcher() != nil:
+		return c.matcher(m.GetMatcher())
+	}
+	action, err := c.action(m.GetAction().GetTypedConfig())
+	if err != nil {
+		return nil, fmt.Errorf("action: %w", err)
+	}
+	c.filters = append(c.filters, action.Filters...)
+	return func(*filter.Exchange) *Action { return action }, nil
+}
+
+func compilePredicate(p *xdsv3.Matcher_MatcherList_Predicate) (predicate, error) {
+	if single := p.GetSinglePredicate(); single != nil {
+		return compileSingle(single)
+	}
+	if p.GetNotMatcher() != nil {
+		inner, err := compilePredicate(p.GetNotMatcher())
+		return func(x *filter.Exchange) bool { return !inner(x) }, err
+	}
+	// One true part decides an "or", and one false part decides an "and".
+	list, deciding := p.GetAndMatcher(), false
+	if list == nil {
+		list, deciding = p.GetOrMatcher(), true
+	}
+	var parts []predicate
+	for _, one := range list.GetPredicate() {
+		part, err := compilePredicate(one)
+		if err != nil {
+			return nil, err
+		}
+		parts = append(parts, part)
+	}
+	return func(x *filter.Exchange) bool {
+		for _, part := range parts {
+			if part(x) == deciding {
+				return deciding
+			}
+		}
+		return !deciding
+	}, nil
+}
+
+func compileSingle(p *xdsv3.Matcher_MatcherList_Predicate_SinglePredicate) (predicate, error) {
+	read, err := compileInput(p.GetInput().GetTypedConfig())
+	if err != nil {
+		return nil, err
+	}
+	if p.GetValueMatch() == nil {
+		return nil, errors.New("custom_match is not supported; use value_match")
+	}
+	var pattern matcherv3.StringMatcher
+	if err := Convert(p.GetValueMatch(), &pattern); err != nil {
+		return nil, err
+	}
+	values, err := route.CompileNames(&matcherv3.ListStringMatcher{Patterns: []*matcherv3.StringMatcher{&pattern}})
+	return func(x *filter.Exchange) bool {
+		value, ok := read(x)
+		return ok && values.Match(value)
+	}, err
+}
+
+// Convert copies a matcher message between its Envoy and xDS variants, which
+// have the same wire format.
+func Convert(from, to proto.Message) error {
+	b, err := proto.Marshal(from)
+	if err != nil {
+		return err
+	}
+	return proto.Unmarshal(b, to)
+}
