@@ -105,6 +105,15 @@ type poolConfig struct {
 	link        func(message.Conn) *telemetry.Link // nil: nobody asks about the connection
 }
 
+// streamLimit returns how many concurrent streams a connection may carry. The
+// cluster's max_concurrent_streams can lower the pool's own limit.
+func (c *poolConfig) streamLimit() int {
+	if n := c.http2.MaxConcurrentStreams; n > 0 && n < maxStreams {
+		return int(n)
+	}
+	return maxStreams
+}
+
 func newPool(m *Manager) *Pool { return &Pool{m: m, groups: map[string]*group{}} }
 
 // tryOpen opens a stream on a connection that is there.
@@ -120,7 +129,7 @@ func (p *Pool) tryOpen(key string) (*h2.Stream, *telemetry.Link) {
 func (g *group) tryOpenLocked() (*h2.Stream, *telemetry.Link) {
 	for _, c := range g.conns {
 		active := c.ActiveStreams()
-		if c.full() || active >= maxStreams || c.pinged.stuck() || c.worn(active) {
+		if c.full() || active >= c.cfg.streamLimit() || c.pinged.stuck() || c.worn(active) {
 			continue
 		}
 		if s, err := c.open(); err == nil {
@@ -151,7 +160,7 @@ func (p *Pool) open(ctx context.Context, key string, dial func(context.Context) 
 			return s, link, nil
 		}
 		// Who comes when as many connections are being made as all that wait can fill, waits for one of them.
-		if g.dialling*maxStreams > len(g.waiters)+g.dialling && cfg.maxRequests != 1 {
+		if g.dialling*cfg.streamLimit() > len(g.waiters)+g.dialling && cfg.maxRequests != 1 {
 			ready := make(chan struct{})
 			g.waiters = append(g.waiters, ready)
 			p.mu.Unlock()
