@@ -277,3 +277,15 @@ func TestTrustedGateways(t *testing.T) {
 		}
 	}
 }
+
+// An invalid range is reported, and does not unblock the others.
+func TestWasmFetchSettings(t *testing.T) {
+	b := withEnv(t, "BLOCKED_CIDRS_IN_WASM_FETCH=10.0.0.0/8, typo,fd00::/8")
+	reported := slices.ContainsFunc(b.Reports, func(r Report) bool { return strings.Contains(r.Field, "BLOCKED_CIDRS") })
+	if got := fmt.Sprint(b.WasmBlockedRanges); got != "[10.0.0.0/8 fd00::/8]" || !reported {
+		t.Errorf("got ranges %s and reports %v", got, b.Reports)
+	}
+	if got := withEnv(t, "ISTIO_WASM_MAX_BINARY_SIZE_BYTES=1000").WasmMaxBytes; got != 1000 {
+		t.Errorf("got size limit %d, want 1000", got)
+	}
+}

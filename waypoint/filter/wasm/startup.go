@@ -19,6 +19,7 @@ const quickStart = 250 * time.Millisecond
 // alive, so a plugin starts once for as long as its configuration is in use.
 type startup struct {
 	outcome atomic.Pointer[outcome] // nil until the first attempt ends
+	awaited atomic.Bool             // a chain has been compiled without a filter
 	first   chan struct{}           // closed when outcome is set
 }
 
@@ -37,14 +38,16 @@ type startupKey struct {
 // start returns the filter that create makes for key, or a *waitError if it is
 // not available. The filter must hold on to the startup that create is given.
 func (h *host) start(key startupKey, name string, create func(*startup) (filter.HTTP, error)) (filter.HTTP, error) {
-	wait := false
+	var launch bool
 	s, _ := h.startups.Get(key, func() (*startup, error) {
-		s := &startup{first: make(chan struct{})}
-		// Waiting for each of several slow plugins would add up.
-		wait = h.starting.Add(1) == 1
-		go h.keepStarting(weak.Make(s), create)
-		return s, nil
+		launch = true
+		return &startup{first: make(chan struct{})}, nil
 	})
+	// Waiting for each of several slow plugins would add up.
+	wait := launch && h.starting.Add(1) == 1
+	if launch {
+		go h.keepStarting(s, create)
+	}
 	if h.Offline {
 		<-s.first
 	} else if wait {
@@ -52,6 +55,9 @@ func (h *host) start(key startupKey, name string, create func(*startup) (filter.
 		case <-s.first:
 		case <-time.After(quickStart):
 		}
+	}
+	if s.outcome.Load() == nil {
+		s.awaited.Store(true)
 	}
 	got := s.outcome.Load()
 	pending := &filter.Pending{What: "the module of plugin " + name, Over: func() bool { return s.outcome.Load() != got }}
@@ -67,32 +73,29 @@ func (h *host) start(key startupKey, name string, create func(*startup) (filter.
 
 // keepStarting calls create. If memory is short, it tries again for as long as
 // the plugin is configured, because a previous version may still hold memory.
-func (h *host) keepStarting(target weak.Pointer[startup], create func(*startup) (filter.HTTP, error)) {
-	again := attempt(target, create)
-	h.starting.Add(-1)
-	h.changed()
-	for pause := h.pause / 10; again; pause = min(2*pause, lastPause) {
+func (h *host) keepStarting(s *startup, create func(*startup) (filter.HTTP, error)) {
+	target := weak.Make(s)
+	for pause := h.pause / 10; s != nil && h.attempt(s, create); pause = min(2*pause, lastPause) {
 		time.Sleep(pause)
 		reclaim()
-		if again = attempt(target, create); !again {
-			h.changed()
-		}
+		s = target.Value()
 	}
 }
 
 // attempt publishes the result of create, and reports whether to try again.
-func attempt(target weak.Pointer[startup], create func(*startup) (filter.HTTP, error)) (again bool) {
-	s := target.Value()
-	if s == nil {
-		return false
-	}
+func (h *host) attempt(s *startup, create func(*startup) (filter.HTTP, error)) (again bool) {
 	got := &outcome{err: errors.New("the plugin ended its goroutine while starting")}
 	defer func() {
 		if v := recover(); v != nil {
 			got.err = fmt.Errorf("the plugin panicked while starting: %v", v)
 		}
-		if s.outcome.Swap(got) == nil {
+		first := s.outcome.Swap(got) == nil
+		if first {
+			h.starting.Add(-1)
 			close(s.first)
+		}
+		if first && s.awaited.Load() || !first && !again {
+			h.changed()
 		}
 	}()
 	got.filter, got.err = create(s)
