@@ -40,7 +40,8 @@ type meshReader struct {
 	routes     map[istio.Object][]*Route // by the Service that they lead to
 	tables     map[string]*[]routeMatch  // of HTTPRoutes, by their parents and hosts
 	mistaken   map[istio.Object]*Error   // see Set.Mistaken
-	ofGateways map[istio.Object]labels   // that the pods of a Gateway get of it
+	callers    callers
+	ofGateways map[istio.Object]labels // that the pods of a Gateway get of it
 }
 
 // podPort is a port by the name that a workload's containers give it, or the port of a Service. What it leads to is a number, or for a Service such a name.
@@ -109,6 +110,7 @@ func (r *reader) serviceEntry(o *object) {
 		Object:   istio.Object{Group: "networking.istio.io", Kind: "ServiceEntry", Namespace: o.Metadata.Namespace, Name: o.Metadata.Name},
 		Selector: spec.GetWorkloadSelector().GetLabels(),
 	}
+	r.set.mesh.callers.addHosts(s.Object, spec.GetHosts())
 	for _, a := range spec.GetAddresses() {
 		if ip, err := netip.ParseAddr(a); err == nil && !r.set.mesh.addresses[s.Object].IsValid() { // else it is a range
 			r.set.mesh.addresses[s.Object] = ip
@@ -197,6 +199,7 @@ func (r *reader) workload(o *object) {
 			ServiceAccount: cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default"),
 		}, o.at, meta.Annotations, pod, len(o.Metadata.OwnerReferences) > 0,
 	})
+	r.set.mesh.callers.addCaller(o, r.set.mesh.workloads[len(r.set.mesh.workloads)-1])
 }
 
 // ownerOf is the name of the Deployment, StatefulSet and so on that a pod or ReplicaSet belongs to, or its own. The pods of one

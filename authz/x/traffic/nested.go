@@ -40,6 +40,9 @@ func (r *Reader) value(v any, depth int, each func(*Entry)) (n int) {
 	}
 	switch v := v.(type) {
 	case map[string]any:
+		if isCallsLine(v) {
+			return r.callsLine(v, each)
+		}
 		if fields := ztunnelObject(v, 0); fields != nil {
 			return r.connection(fields, each)
 		}

@@ -53,6 +53,8 @@ type Stats struct {
 	Routed int
 	// Names are how a JSON log calls the fields, such as `host is "authority"`.
 	Names []string
+	// Windows describe the periods covered by the output of "waypoint authz observe".
+	Windows []Window
 }
 
 // Reader reads logs, one after the other.
@@ -64,6 +66,7 @@ type Reader struct {
 	// file and number are those of the line that is being read.
 	file   string
 	number int
+	err    error // ends the read
 }
 
 // NewReader returns an error for an option that cannot be read.
@@ -124,6 +127,9 @@ func (r *Reader) Read(name string, log io.Reader, each func(*Entry)) error {
 		}
 		if len(line) > 0 || err == nil {
 			r.line(name, number, line, tooLong, each)
+		}
+		if r.err != nil {
+			return r.err
 		}
 		if errors.Is(err, io.EOF) {
 			r.named()

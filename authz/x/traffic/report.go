@@ -35,6 +35,8 @@ type Group struct {
 	Why string `json:"why,omitempty"`
 	// Example is the first of them, in the words of query.Query.
 	Example string `json:"example"`
+	// Summary is true if the requests come from metrics, which have no method or path.
+	Summary bool `json:"summary,omitempty"`
 }
 
 type groupKey struct {
@@ -58,7 +60,7 @@ const maxGroups = 1000
 func (r *Report) Add(e *Entry, before *Answer, a Answer) {
 	switch a.Verdict {
 	case Allowed:
-		r.Allowed++
+		r.Allowed += e.weight()
 		if r.AllowedBy == nil {
 			r.AllowedBy = map[string]int{}
 		}
@@ -66,11 +68,11 @@ func (r *Report) Add(e *Entry, before *Answer, a Answer) {
 		if a.Provider != "" {
 			by = strings.TrimPrefix(by+", ", ", ") + fmt.Sprintf("if extension provider %q allows it", a.Provider)
 		}
-		r.AllowedBy[by]++
+		r.AllowedBy[by] += e.weight()
 	case Denied:
-		r.Denied++
+		r.Denied += e.weight()
 	case Unknown:
-		r.Unknown++
+		r.Unknown += e.weight()
 	}
 	if before == nil && a.Verdict == Allowed || before != nil && before.Verdict == a.Verdict {
 		return
@@ -79,17 +81,17 @@ func (r *Report) Add(e *Entry, before *Answer, a Answer) {
 	if before != nil {
 		key.Before = before.Verdict
 	}
-	if !e.TCP {
+	if !e.TCP && e.Count == 0 {
 		path, _ := normal(e.Path)
 		key.Method, key.Path = e.Method, fold(path)
 	}
 	g := r.groups[key]
 	if g == nil {
 		if len(r.groups) == maxGroups {
-			r.More++
+			r.More += e.weight()
 			return
 		}
-		g = &Group{groupKey: key, Example: e.String()}
+		g = &Group{groupKey: key, Example: e.String(), Summary: e.Count > 0}
 		if why := a.Why; why != nil {
 			g.Why = why()
 		} else if before != nil && before.Why != nil {
@@ -104,7 +106,7 @@ func (r *Report) Add(e *Entry, before *Answer, a Answer) {
 		r.groups[key] = g
 		r.Groups = append(r.Groups, g)
 	}
-	g.Count++
+	g.Count += e.weight()
 	if e.Status >= 400 {
 		g.Failed++
 	}
@@ -130,6 +132,9 @@ func (e *Entry) client() string {
 func (e *Entry) target() string {
 	if o, ok := e.Object(); ok {
 		return manifest.ObjectName(o)
+	}
+	if e.Service == "" && e.workload.Name != "" {
+		return manifest.ObjectName(e.workload)
 	}
 	return e.Service
 }

@@ -11,28 +11,40 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// Suggestion gathers what is seen, and makes policies of it that allow that and nothing else.
+// A Suggestion collects observed traffic and generates policies that allow only that
+// traffic.
 type Suggestion struct {
-	// For is the Service of entries that do not tell theirs.
+	// For is the Service of entries that do not identify one.
 	For istio.Object
-	// Least is how often something has to be seen; 0 takes three times, and of Services with many requests one in a thousand, up to ten times. What is seen of a
-	// Service with fewer than thirty requests all counts.
+	// Mesh is optional. With it, each policy is written for the proxy that will
+	// enforce it.
+	Mesh *manifest.Set
+	// Least is how often a request must occur to be allowed. Zero allows all requests
+	// and lists the rare ones.
 	Least int
-	// LeftOut counts the entries that are not considered, by the reason.
+	// LeftOut counts the skipped requests by reason.
 	LeftOut map[string]int
+	// Identified is true if a client's identity was derived from its address.
+	Identified bool
 
 	seen map[seen]int
 	full bool // folding makes no more room
-	// waypoint are the Services of which a waypoint's log is known, pods those of which the log of the pods' own proxies is.
-	waypoint, pods map[istio.Object]bool
+	// ports has the ports that each client used. Zero stands for an unknown port.
+	ports map[destination]map[string][]uint16
+}
+
+// A destination is what one policy protects: a Service at its waypoint, or its pods.
+type destination struct {
+	istio.Object
+	pods bool
 }
 
 // seen is one kind of request.
 type seen struct {
-	service istio.Object
-	client  string // "" if the log does not tell
-	method  string // "" for connections that are not HTTP
-	path    string // or the port of such a connection
+	service destination
+	client  string // "" if the log does not say
+	method  string // "" for a connection, or if the request is unknown
+	path    string // or the port of a connection; "" if neither is known
 }
 
 // maxSeen bounds what is kept. When there is more, paths are folded at fewer siblings.
@@ -40,77 +52,88 @@ const maxSeen = 200_000
 
 // Reasons for leaving out entries.
 const (
-	turnedAway = "the request was rejected or denied when it was logged (400, 401, 403, 404 or 405)"
-	noService  = "the log does not identify a destination Service; specify it with --for"
-	nameless   = "the client had no identity, so a rule for it would allow all clients"
-	ofClient   = "the entry is from the client's proxy, which does not log its own identity; use the destination's log"
-	unwritable = "the path, method or client cannot be expressed in a policy"
-	tooMany    = "too many distinct paths"
+	turnedAway   = "the request was rejected or denied when it was logged (400, 401, 403, 404 or 405)"
+	noService    = "the log does not identify a destination Service; specify it with --for"
+	nameless     = "the client had no identity, so a rule for it would allow all clients"
+	ofClient     = "the entry is from the client's proxy, which does not log its own identity; use the destination's log"
+	unwritable   = "the path, method or client cannot be expressed in a policy"
+	notInInput   = "the destination is an external host or a pod; pass its ServiceEntry, or its Service and workload, with -f"
+	unidentified = "the log has no client identity, and ztunnel cannot enforce rules on methods and paths"
+	tooMany      = "too many distinct paths"
 )
 
-// Add takes an entry.
+// Add records an entry.
 func (s *Suggestion) Add(e *Entry) {
-	key := seen{client: e.client(), method: e.Method}
-	var ok bool
-	if key.service, ok = e.Object(); !ok && e.Service == "" {
-		key.service = s.For
+	s.Identified = e.Identify(s.Mesh) || s.Identified
+	service, ok := e.Destination(s.Mesh)
+	if !ok && e.Service == "" && e.workload.Name == "" {
+		service = s.For
 	}
-	path, good := normal(e.Path)
+	if why := skipReason(e, service); why != "" {
+		s.leave(why, e)
+		return
+	}
+	to, port := s.place(e, service)
+	key := seen{service: to, client: e.client()}
 	switch {
-	case e.Refused || slices.Contains([]int{400, 401, 403, 404, 405}, e.Status):
-		s.leave(turnedAway)
-		return
-	case key.service.Name == "":
-		s.leave(noService)
-		return
-	case e.anonymous:
-		s.leave(ofClient)
-		return
-	case key.client == "nobody":
-		s.leave(nameless)
-		return
-	case key.client != "" && !writable(key.client):
-		s.leave(unwritable)
-		return
-	case !e.TCP && (!good || !writable(path) || !writable(e.Method)):
-		s.leave(unwritable)
-		return
-	default:
-		key.path = foldThings(path)
+	case !e.TCP && e.Count == 0 && !s.usesZtunnel(to):
+		path, _ := normal(e.Path)
+		key.method, key.path = e.Method, foldThings(path)
+	case port != 0:
+		key.path = strconv.Itoa(int(port))
 	}
-	if e.TCP {
-		port := e.Port
-		if e.atPods && e.dialled != 0 {
-			port = e.dialled
-		}
-		key.method, key.path = "", strconv.Itoa(int(port))
+	if key.client == "" && s.usesZtunnel(to) {
+		s.leave(unidentified, e)
+		return
 	}
 	if s.seen == nil {
-		s.seen, s.waypoint, s.pods = map[seen]int{}, map[istio.Object]bool{}, map[istio.Object]bool{}
+		s.seen, s.ports = map[seen]int{}, map[destination]map[string][]uint16{}
 	}
 	if _, known := s.seen[key]; !known && len(s.seen) >= maxSeen {
 		if !s.full {
 			s.seen = foldSiblings(s.seen, fewSiblings)
-			s.full = len(s.seen) > maxSeen*3/4 // to fold all of it again for each bit of room takes time by the square
+			s.full = len(s.seen) > maxSeen*3/4 // Folding again for every new entry would take quadratic time.
 		}
 		if len(s.seen) >= maxSeen {
-			s.leave(tooMany)
+			s.leave(tooMany, e)
 			return
 		}
 	}
-	s.seen[key]++
-	if e.atPods || e.outbound { // sidecars and gateways go around waypoints
-		s.pods[key.service] = true
-	} else {
-		s.waypoint[key.service] = true
+	s.seen[key] += e.weight()
+	if s.ports[to] == nil {
+		s.ports[to] = map[string][]uint16{}
+	}
+	ports := s.ports[to][key.client]
+	if i, found := slices.BinarySearch(ports, port); !found && key.method != "" {
+		s.ports[to][key.client] = slices.Insert(ports, i, port)
 	}
 }
 
-func (s *Suggestion) leave(why string) {
+// skipReason returns why no rule is generated for e, or "".
+func skipReason(e *Entry, service istio.Object) string {
+	path, valid := normal(e.Path)
+	switch client := e.client(); {
+	case e.Refused || slices.Contains([]int{400, 401, 403, 404, 405}, e.Status):
+		return turnedAway
+	case service.Name == "" && (e.Service != "" || e.workload.Name != ""):
+		return notInInput
+	case service.Name == "":
+		return noService
+	case e.anonymous:
+		return ofClient
+	case client == "nobody":
+		return nameless
+	case client != "" && !writable(client), !e.TCP && e.Count == 0 && (!valid || !writable(path) || !writable(e.Method)):
+		return unwritable
+	}
+	return ""
+}
+
+func (s *Suggestion) leave(why string, e *Entry) {
 	if s.LeftOut == nil {
 		s.LeftOut = map[string]int{}
 	}
-	s.LeftOut[why]++
+	s.LeftOut[why] += e.weight()
 }
 
 // writable tells whether a path means itself in a policy, as it is and with templates (the literals of Envoy's uri_template).
@@ -133,7 +156,7 @@ func foldSiblings(all map[seen]int, most int) map[seen]int {
 	for changed := true; changed; {
 		changed = false
 		type spot struct {
-			service istio.Object
+			service destination
 			around  string
 		}
 		type siblings struct{ names, again map[string]bool } // again: seen more than once
@@ -194,38 +217,26 @@ type Policy struct {
 	For      string       `json:"for"`
 	Requests int          `json:"requests"`
 	Rules    []Rule       `json:"rules"`
-	// Pods says that the log is of the pods' own proxies, so that the policy has to select the pods for anybody to enforce it.
+	// Name is the name of the AuthorizationPolicy.
+	Name string `json:"name"`
+	// Pods is true if the policy selects the Service's pods instead of targeting its
+	// waypoint.
 	Pods bool `json:"pods,omitempty"`
-	// Selector has the labels of these pods, if the mesh is known: see Place.
+	// Selector has the labels of those pods, if the mesh is known.
 	Selector map[string]string `json:"selector,omitempty"`
-	// Ztunnel says that they have ztunnels alone, which see no HTTP: the policy allows clients whatever they ask for.
+	// Ztunnel is true if ztunnel enforces the policy, so it has no HTTP conditions.
 	Ztunnel bool `json:"ztunnel,omitempty"`
-	// Rare is what was left out.
-	Rare []Evidence `json:"rare,omitempty"`
-}
-
-// Place writes the policy for who enforces it in a mesh: the Service's waypoint, or the proxies of the pods that the Service selects. What the mesh does not tell
-// stays as the log says.
-func (p *Policy) Place(set *manifest.Set) {
-	s := set.Service(p.Service)
-	if s == nil {
-		return
-	}
-	// Behind a waypoint the pods' log has the waypoint as the client, and their own ports: at the waypoint such a policy would refuse everybody.
-	if p.Pods = p.Pods || s.Waypoint == nil && !s.WaypointUnknown; !p.Pods {
-		return
-	}
-	p.Selector, p.Ztunnel = s.Selector, set.ModeIn(p.Service.Namespace) == istio.Ambient
-	if !p.Ztunnel {
-		return
-	}
-	var known []Rule
-	for _, r := range p.Rules {
-		if r.Operations = nil; len(r.Principals) > 0 {
-			known = append(known, r)
-		}
-	}
-	p.Rules = known
+	// Waypoint is the identity of the Service's waypoint, which a policy for the pods
+	// admits. Its other rules are for clients that bypass the waypoint.
+	Waypoint string `json:"waypoint,omitempty"`
+	// PodsOpen is true if the policy targets a waypoint and no policy was generated
+	// for the pods, because the input does not have the Service.
+	PodsOpen bool `json:"podsOpen,omitempty"`
+	// Rare lists infrequent requests. The rules allow them only if RareAllowed is true.
+	Rare        []Evidence `json:"rare,omitempty"`
+	RareAllowed bool       `json:"rareAllowed,omitempty"`
+	// DryRun adds the istio.io/dry-run annotation.
+	DryRun bool `json:"dryRun,omitempty"`
 }
 
 // Rule allows some clients the same operations.
@@ -253,24 +264,28 @@ type Evidence struct {
 	Requests int    `json:"requests"`
 }
 
-// Policies are what is suggested, by Service.
+// Policies returns the generated policies, sorted by Service.
 func (s *Suggestion) Policies() []Policy {
-	services := map[istio.Object]map[seen]int{}
+	all := map[destination]map[seen]int{}
 	for k, n := range foldSiblings(s.seen, manySiblings) {
-		if services[k.service] == nil {
-			services[k.service] = map[seen]int{}
+		if all[k.service] == nil {
+			all[k.service] = map[seen]int{}
 		}
-		services[k.service][k] = n
+		all[k.service][k] = n
+	}
+	services := map[string]istio.Object{}
+	for to := range all {
+		services[manifest.ObjectName(to.Object)] = to.Object
 	}
 	var out []Policy
-	for _, o := range slices.SortedFunc(maps.Keys(services), func(a, b istio.Object) int { return cmp.Compare(manifest.ObjectName(a), manifest.ObjectName(b)) }) {
-		out = append(out, s.policy(o, services[o]))
+	for _, name := range slices.Sorted(maps.Keys(services)) {
+		out = append(out, s.policiesFor(services[name], all)...)
 	}
 	return out
 }
 
-func (s *Suggestion) policy(o istio.Object, all map[seen]int) Policy {
-	p := Policy{Service: o, For: manifest.ObjectName(o), Pods: s.pods[o] && !s.waypoint[o]}
+func (s *Suggestion) policy(to destination, all map[seen]int) Policy {
+	p := Policy{Service: to.Object, For: manifest.ObjectName(to.Object), Pods: to.pods}
 	for _, n := range all {
 		p.Requests += n
 	}
@@ -282,7 +297,9 @@ func (s *Suggestion) policy(o istio.Object, all map[seen]int) Policy {
 	for _, k := range slices.SortedFunc(maps.Keys(all), compareSeen) {
 		if all[k] < least {
 			p.Rare = append(p.Rare, Evidence{k.client, k.method, k.path, all[k]})
-			continue
+			if p.RareAllowed = s.Least == 0; !p.RareAllowed {
+				continue
+			}
 		}
 		if clients[k.client] == nil {
 			clients[k.client] = map[seen]int{}
@@ -291,10 +308,21 @@ func (s *Suggestion) policy(o istio.Object, all map[seen]int) Policy {
 	}
 	slices.SortStableFunc(p.Rare, func(a, b Evidence) int { return cmp.Compare(b.Requests, a.Requests) })
 	literal := literals(all)
+	restrictPorts := s.hasSeveralPorts(to)
 	rules := map[string]*Rule{}
 	var order []*Rule
 	for _, client := range slices.Sorted(maps.Keys(clients)) {
-		r := Rule{Operations: operations(clients[client], literal)}
+		r := Rule{Operations: []Operation{}}
+		if clients[client][seen{service: to, client: client}] == 0 { // Otherwise, the client may send anything.
+			r.Operations = operations(clients[client], literal)
+		} else if client == "" {
+			continue // The rule would allow everything.
+		}
+		for i := range r.Operations {
+			if op := &r.Operations[i]; len(op.Methods) > 0 && restrictPorts {
+				op.Ports = portNames(s.ports[to][client])
+			}
+		}
 		key := ""
 		for _, op := range r.Operations {
 			key += strings.Join(op.Methods, " ") + "\n" + strings.Join(op.Paths, " ") + "\n" + strings.Join(op.NotPaths, " ") + "\n" + strings.Join(op.Ports, " ") + "\n\n"
@@ -312,14 +340,14 @@ func (s *Suggestion) policy(o istio.Object, all map[seen]int) Policy {
 				known.Operations[i].Requests += r.Operations[i].Requests
 			}
 		}
+		for _, n := range clients[client] {
+			known.Requests += n
+		}
 		if client != "" {
 			known.Principals = append(known.Principals, client)
 		}
 	}
 	for _, r := range order {
-		for _, op := range r.Operations {
-			r.Requests += op.Requests
-		}
 		p.Rules = append(p.Rules, *r)
 	}
 	return p

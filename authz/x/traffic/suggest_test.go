@@ -40,19 +40,18 @@ func TestSuggestPlaces(t *testing.T) {
 	for labels, want := range map[string]string{
 		"istio.io/dataplane-mode: ambient, istio.io/use-waypoint: waypoint": "targetRefs:",
 		"istio-injection: enabled":         "app.kubernetes.io/name: cart\n  rules:\n  # 9 requests from 1 client\n  - from:\n    - source:\n        principals:\n        - cluster.local/ns/a/sa/b\n    to:",
-		"istio.io/dataplane-mode: ambient": "principals:\n        - cluster.local/ns/a/sa/b\n$",
+		"istio.io/dataplane-mode: ambient": "principals:\n        - cluster.local/ns/a/sa/b\n    to:\n    - operation: # 9 requests\n        ports:\n        - \"80\"\n$",
 	} {
 		set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: fmt.Appendf(nil, service, labels)}}, manifest.Options{})
 		if err != nil {
 			t.Fatal(err)
 		}
 		all, _ := read(t, traffic.Options{}, strings.Repeat(`{"method":"GET","path":"/a","response_code":200,"upstream_cluster":"inbound-vip|80|http|cart.shop.svc.cluster.local","downstream_peer_uri_san":"spiffe://cluster.local/ns/a/sa/b"}`+"\n", 9))
-		var s traffic.Suggestion
+		s := traffic.Suggestion{Mesh: set}
 		for i := range all {
 			s.Add(&all[i])
 		}
 		policies := s.Policies()
-		policies[0].Place(set)
 		var text strings.Builder
 		if err := traffic.WriteYAML(&text, policies, nil); err != nil {
 			t.Fatal(err)

@@ -68,6 +68,12 @@ type Entry struct {
 	Status int
 	// Refused says that policies refused it when it was logged.
 	Refused bool
+	// Count is the number of requests that the entry stands for if it summarizes
+	// metrics. It is zero for a line of an access log.
+	Count int
+	// namespace and workload describe the destination of such a summary.
+	namespace string
+	workload  istio.Object
 	// atWaypoint says that Service comes from a waypoint's route, which may have led the request to another Service than was called.
 	atWaypoint bool
 	// atPods says that the pods' own proxy has logged it: their sidecar or ztunnel.

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 )
 
@@ -69,9 +70,19 @@ func clients(n int) string {
 const rareShown = 20
 
 func (p *Policy) write(b *strings.Builder) {
-	fmt.Fprintf(b, "---\n# Generated from %s to %s.\n", requests(p.Requests), p.For)
+	if p.Waypoint != "" {
+		fmt.Fprintf(b, "---\n# Restricts direct access to the pods of %s, which would bypass the waypoint.\n"+
+			"# Ingress gateways, sidecars and metrics scrapers connect directly. They are denied unless listed here.\n", p.For)
+	} else {
+		fmt.Fprintf(b, "---\n# Generated from %s to %s.\n", requests(p.Requests), p.For)
+	}
+	if p.PodsOpen {
+		b.WriteString("# Clients can still call the pods directly. Pass the Service with -f to also get a policy for the pods.\n")
+	}
 	for i, e := range p.Rare {
-		if i == 0 {
+		if i == 0 && p.RareAllowed {
+			b.WriteString("# These requests are allowed but rare. Check that they are legitimate:\n")
+		} else if i == 0 {
 			b.WriteString("# Omitted because they are too rare:\n")
 		}
 		if i == rareShown {
@@ -86,8 +97,8 @@ metadata:
   name: %s
   namespace: %s
 %sspec:
-`, scalar(p.Service.Name+"-as-seen"), scalar(p.Service.Namespace), p.annotations())
-	if p.Ztunnel {
+`, scalar(p.Name), scalar(p.Service.Namespace), p.annotations())
+	if p.Ztunnel && p.Waypoint == "" {
 		b.WriteString("  # The Service has no waypoint and ztunnel cannot inspect HTTP, so these clients may send " +
 			"any request.\n")
 	}
@@ -100,33 +111,54 @@ metadata:
 		fmt.Fprintf(b, "  selector: # the log is from the pods' own proxies, which ignore targetRefs\n"+
 			"    matchLabels:\n      app: %s # assumed label; compare it with the Service's selector\n", scalar(p.Service.Name))
 	} else {
-		fmt.Fprintf(b, "  targetRefs:\n  - kind: Service\n    group: \"\"\n    name: %s\n", scalar(p.Service.Name))
+		fmt.Fprintf(b, "  targetRefs:\n  - kind: %s\n    group: %s\n    name: %s\n", p.Service.Kind, scalar(p.Service.Group), scalar(p.Service.Name))
 	}
 	if len(p.Rules) == 0 {
 		b.WriteString("  rules: [] # no request was frequent enough, so this policy denies everything\n")
 		return
 	}
 	b.WriteString("  rules:\n")
-	for _, r := range p.Rules {
+	for i, r := range p.Rules {
+		if i == 0 && p.Waypoint != "" {
+			b.WriteString("  # The waypoint\n")
+		} else {
+			fmt.Fprintf(b, "  # %s from %s\n", requests(r.Requests), clients(len(r.Principals)))
+		}
 		r.write(b)
 	}
 }
 
-// annotations tell lint that exceptions to a wildcard are meant as they are: a server that reads paths loosely may let more in than they say, and without them
-// all of it would be let in.
+// annotations returns the policy's annotations as YAML. Exceptions to a wildcard
+// disable the path-bypass lint rule: they may be bypassed, but removing them would
+// allow more.
 func (p *Policy) annotations() string {
-	if !slices.ContainsFunc(p.Rules, func(r Rule) bool {
+	var text string
+	if p.DryRun {
+		text += "    " + istio.DryRun + ": \"true\"\n"
+	}
+	var rules, reasons []string
+	if slices.ContainsFunc(p.Rules, func(r Rule) bool {
 		return slices.ContainsFunc(r.Operations, func(o Operation) bool { return len(o.NotPaths) > 0 })
 	}) {
+		rules, reasons = append(rules, "path-bypass"), append(reasons, "notPaths lists paths that only other clients requested")
+	}
+	if p.Waypoint != "" && len(p.Rules) > 1 {
+		rules, reasons = append(rules, "selector-behind-waypoint"), append(reasons, "these clients bypass the waypoint")
+	}
+	if len(rules) > 0 {
+		text += fmt.Sprintf("    %s: %s # %s\n", lint.DisableAnnotation, strings.Join(rules, ","), strings.Join(reasons, "; "))
+	}
+	if text == "" {
 		return ""
 	}
-	return "  annotations: {" + lint.DisableAnnotation + ": path-bypass} # notPaths lists paths that only other " +
-		"clients requested\n"
+	return "  annotations:\n" + text
 }
 
 func (e Evidence) String() string {
 	s := e.Method + " " + e.Path
-	if e.Method == "" {
+	if e.Path == "" {
+		s = "a call"
+	} else if e.Method == "" {
 		s = "a connection to port " + e.Path
 	}
 	if e.Client != "" {
@@ -139,7 +171,6 @@ func (e Evidence) String() string {
 }
 
 func (r *Rule) write(b *strings.Builder) {
-	fmt.Fprintf(b, "  # %s from %s\n", requests(r.Requests), clients(len(r.Principals)))
 	start := "  - "
 	if len(r.Principals) > 0 {
 		b.WriteString("  - from:\n    - source:\n        principals:\n")

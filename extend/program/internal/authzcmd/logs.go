@@ -64,6 +64,9 @@ func (l *logs) file(c *cobra.Command, r *traffic.Reader, file string, each func(
 }
 
 func noEntries(s *traffic.Stats) error {
+	if s.Lines == 0 && len(s.Windows) > 0 {
+		return errors.New("no calls were observed")
+	}
 	if s.Lines == 0 {
 		return errors.New("the log is empty")
 	}
@@ -92,6 +95,9 @@ func told(w io.Writer, s *traffic.Stats) {
 		for _, x := range s.Examples {
 			fmt.Fprintf(w, "  %s:%d: %s\n", x.File, x.Line, strconv.Quote(x.Text))
 		}
+	}
+	for _, window := range s.Windows {
+		writeWindowWarnings(w, window)
 	}
 	for _, name := range s.Cut {
 		fmt.Fprintf(w, "warning: %s is truncated; only the entries before the cut were read\n", name)

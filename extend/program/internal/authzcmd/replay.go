@@ -250,6 +250,9 @@ func writeGroup(w io.Writer, g *traffic.Group) {
 		change = string(g.Before) + " -> " + change
 	}
 	what := "a connection"
+	if g.Summary {
+		what = "calls"
+	}
 	if g.Method != "" {
 		what = g.Method + " " + g.Path
 	}

@@ -16,16 +16,20 @@ func suggestCommand() *cobra.Command {
 	var in input
 	var target, output string
 	var least int
+	var dryRun bool
 	c := &cobra.Command{
 		Use:   "suggest <access.log>…",
-		Short: "Generate policies from an access log",
-		Long: `Generate policies that allow the regular traffic in an access log. Each Service
-gets one policy, and clients that send the same requests share a rule.
+		Short: "Generate policies from observed traffic",
+		Long: `Generate policies that allow the traffic in an access log, or in the output of
+"waypoint authz observe". Clients that send the same requests share a rule.
 
 Numbers and other IDs in paths become {*}, as do segments with many different
-values. Requests that were denied, not found or rare are omitted and listed in
-comments. If you pass the mesh's manifests with -f, each policy is written for
-the proxy that will enforce it: the Service's waypoint or the pods' own proxies.
+values. Requests that were denied or not found are omitted. Rare requests are
+allowed and listed in comments.
+
+If you pass the mesh's manifests with -f, each policy is written for the proxy
+that will enforce it. A Service with a waypoint gets a second policy that stops
+direct access to its pods. Pods in the input identify clients by their address.
 
 The command reads the same log formats as "waypoint authz replay". Use that
 command to check the generated policies.
@@ -53,6 +57,12 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 					return fmt.Errorf("invalid --for %q: must be a Service", target)
 				}
 			}
+			if len(in.files) > 0 {
+				var err error
+				if s.Mesh, err = in.loadAll(cmd); err != nil {
+					return err
+				}
+			}
 			stats, err := l.read(cmd, files, func(e *traffic.Entry) error {
 				s.Add(e)
 				return nil
@@ -62,14 +72,11 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 			}
 			policies := s.Policies()
 			told(cmd.ErrOrStderr(), stats)
-			if len(in.files) > 0 {
-				set, err := in.loadAll(cmd)
-				if err != nil {
-					return err
-				}
-				for i := range policies {
-					policies[i].Place(set)
-				}
+			if s.Identified {
+				fmt.Fprintln(cmd.ErrOrStderr(), "note:", traffic.IdentifiedNote)
+			}
+			for i := range policies {
+				policies[i].DryRun = dryRun
 			}
 			if len(policies) == 0 {
 				text := "the log has no requests from which to generate a policy"
@@ -88,8 +95,8 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 	in.flags(c)
 	c.Flags().StringVar(&target, "for", "", "destination for log entries that do not identify one, as "+
 		"Service/NAMESPACE/NAME")
-	c.Flags().IntVar(&least, "least", 0, "minimum number of times a request must occur (default: 3 to 10, or 1 for a "+
-		"Service with fewer than 30 requests)")
+	c.Flags().IntVar(&least, "least", 0, "omit requests that occur fewer than this many times")
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "annotate the policies with istio.io/dry-run, so that they are not enforced")
 	c.Flags().StringVarP(&output, "output", "o", "text", "output format: text (YAML with comments) or json")
 	complete.Values(c, "output", "text", "json")
 	return c

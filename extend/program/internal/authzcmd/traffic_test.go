@@ -60,7 +60,7 @@ func TestSuggestedPoliciesAreRight(t *testing.T) {
 			return name
 		}
 		access := file("access.log", log.String())
-		out, code := runAuthz(t, "suggest", access)
+		out, code := runAuthz(t, "suggest", "--least", "3", access)
 		if code != 0 {
 			t.Fatalf("seed %d: suggest: %d\n%s", seed, code, out)
 		}

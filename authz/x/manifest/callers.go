@@ -1,0 +1,109 @@
+package manifest
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// callers holds what is needed to relate observed traffic to the input.
+type callers struct {
+	pods     map[netip.Addr]*placedWorkload // nil for an address that is ambiguous
+	hosts    map[string][]istio.Object      // ServiceEntries by host
+	cronJobs []CronJob
+}
+
+// A CronJob is a caller that runs on a schedule.
+type CronJob struct {
+	Namespace, Name, ServiceAccount string
+	// Schedule is in cron syntax, as written.
+	Schedule string
+}
+
+// addCaller records the addresses of a Pod or the schedule of a CronJob.
+func (c *callers) addCaller(o *object, w placedWorkload) {
+	if o.Kind == "CronJob" {
+		if suspend := o.Spec.get("suspend"); suspend == nil || !strings.EqualFold(suspend.text, "true") {
+			c.cronJobs = append(c.cronJobs, CronJob{w.Namespace, w.Name, w.ServiceAccount, o.Spec.str("schedule")})
+		}
+	}
+	// A pod on the host network shares its address, and a finished pod's address may
+	// have been reused.
+	status := o.node.get("status")
+	if phase := status.str("phase"); o.Kind != "Pod" || w.pod.HostNetwork || phase == "Succeeded" || phase == "Failed" {
+		return
+	}
+	addresses := []string{status.str("podIP")}
+	for _, item := range status.get("podIPs").elements() {
+		addresses = append(addresses, item.str("ip"))
+	}
+	for _, text := range addresses {
+		ip, err := netip.ParseAddr(text)
+		if err != nil {
+			continue // The pod has no address yet.
+		}
+		if c.pods == nil {
+			c.pods = map[netip.Addr]*placedWorkload{}
+		}
+		if other, ok := c.pods[ip]; !ok {
+			c.pods[ip] = &w
+		} else if other != nil && (other.Namespace != w.Namespace || other.ServiceAccount != w.ServiceAccount) {
+			c.pods[ip] = nil
+		}
+	}
+}
+
+func (c *callers) addHosts(serviceEntry istio.Object, hosts []string) {
+	if c.hosts == nil {
+		c.hosts = map[string][]istio.Object{}
+	}
+	for _, host := range hosts {
+		if host = strings.ToLower(host); !slices.Contains(c.hosts[host], serviceEntry) {
+			c.hosts[host] = append(c.hosts[host], serviceEntry)
+		}
+	}
+}
+
+// Principal returns the identity of a service account, as policies write it.
+func (s *Set) Principal(namespace, serviceAccount string) string {
+	return s.TrustDomains()[0] + "/ns/" + namespace + "/sa/" + serviceAccount
+}
+
+// WaypointPrincipal returns the identity of a waypoint, as policies write it.
+func (s *Set) WaypointPrincipal(waypoint istio.Object) string {
+	account := waypoint.Name
+	if g := s.Gateway(waypoint.Namespace, waypoint.Name); g != nil {
+		account = cmp.Or(g.ServiceAccount, account)
+	}
+	return s.Principal(waypoint.Namespace, account)
+}
+
+// PrincipalAt returns the identity of the Pod with the given address. It returns ""
+// if the input has no such Pod, has several, or shows that it is not in the mesh.
+func (s *Set) PrincipalAt(address netip.Addr) string {
+	w := s.mesh.callers.pods[address.Unmap()]
+	if w == nil || s.mesh.mode(w) == istio.NotInMesh {
+		return ""
+	}
+	return s.Principal(w.Namespace, w.ServiceAccount)
+}
+
+// ServiceEntryFor returns the ServiceEntry that declares host. If several do, the
+// one in the given namespace is preferred. It reports false if there is none or if
+// the choice is ambiguous.
+func (s *Set) ServiceEntryFor(host, namespace string) (istio.Object, bool) {
+	all := s.mesh.callers.hosts[host]
+	if len(all) > 1 {
+		all = slices.DeleteFunc(slices.Clone(all), func(o istio.Object) bool { return o.Namespace != namespace })
+	}
+	if len(all) != 1 {
+		return istio.Object{}, false
+	}
+	return all[0], true
+}
+
+// CronJobs returns the CronJobs of the input that are not suspended.
+func (s *Set) CronJobs() []CronJob { return s.mesh.callers.cronJobs }

@@ -1,0 +1,276 @@
+// Package observe reads a mesh's callers from Istio's standard metrics in
+// Prometheus, and decides whether that history shows that policies are safe to
+// enforce.
+//
+// It is not stable: see docs/reference/compatibility.md.
+package observe
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/prometheus/common/model"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
+)
+
+// Options select what [Read] reads.
+type Options struct {
+	Namespaces []string
+	// The period is Since long and ends at Now.
+	Now   time.Time
+	Since time.Duration
+	// Step is the resolution, a whole number of seconds. It must exceed the scrape
+	// interval, because a step without a sample counts as a gap.
+	Step time.Duration
+	// Progress, if not nil, is called after each slice with the percentage read.
+	Progress func(percent int)
+}
+
+const (
+	// stepsPerSlice is one day at the default step.
+	stepsPerSlice = 96
+	// maxSteps is a year at the default step. It bounds time and memory.
+	maxSteps = 36_000
+)
+
+// A History is the result of [Read].
+type History struct {
+	traffic.Window
+	Calls []traffic.Call
+
+	// Step i ends at first + i*step.
+	first time.Time
+	step  time.Duration
+	steps int
+
+	edges map[traffic.Edge]*counts
+	// proxies has the steps in which Prometheus has a sample from each Deployment of
+	// proxies, by NAMESPACE/NAME, and from any ztunnel.
+	proxies map[string]stepSet
+}
+
+const anyZtunnel = "ztunnel"
+
+type stepSet []bool
+
+func (s stepSet) add(other stepSet) {
+	for i, has := range other {
+		s[i] = s[i] || has
+	}
+}
+
+type counts struct {
+	steps           stepSet
+	total           float64
+	allowed, denied bool // whether such an outcome was recorded
+}
+
+// Read queries Prometheus for the calls to the namespaces.
+func Read(ctx context.Context, p *Prometheus, o Options) (*History, error) {
+	switch {
+	case o.Step < time.Second || o.Step%time.Second != 0:
+		return nil, fmt.Errorf("invalid step %s: must be a whole number of seconds", o.Step)
+	case o.Since < o.Step:
+		return nil, fmt.Errorf("the period (%s) is shorter than one step (%s); use a smaller --step", model.Duration(o.Since), model.Duration(o.Step))
+	case o.Since/o.Step > maxSteps:
+		return nil, fmt.Errorf("the period has more than %d steps; use a larger --step", maxSteps)
+	}
+	// Query frontends move timestamps to a multiple of the step, which could drop the
+	// newest samples. Aligned steps pass through them unchanged.
+	endOfStep := func(t time.Time) time.Time {
+		seconds := int64(o.Step.Seconds())
+		return time.Unix((t.Unix()/seconds+1)*seconds, 0).UTC()
+	}
+	h := &History{first: endOfStep(o.Now.Add(-o.Since)), step: o.Step, edges: map[traffic.Edge]*counts{}, proxies: map[string]stepSet{}}
+	h.steps = int(endOfStep(o.Now).Sub(h.first)/o.Step) + 1
+	h.Start, h.End, h.Namespaces = h.endOf(-1), o.Now.UTC().Truncate(time.Second), o.Namespaces
+	queries := h.queries()
+	for from, size := 0, stepsPerSlice; from < h.steps; {
+		to := min(from+size, h.steps)
+		err := h.readSlice(ctx, p, queries, from, to)
+		if errors.Is(err, errTooLarge) && to-from > 1 {
+			size = (to - from) / 2
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		if from = to; o.Progress != nil {
+			o.Progress(100 * to / h.steps)
+		}
+	}
+	h.summarize()
+	return h, nil
+}
+
+func (h *History) endOf(step int) time.Time { return h.first.Add(time.Duration(step) * h.step) }
+
+// stepAt returns the step that contains t.
+func (h *History) stepAt(t time.Time) int {
+	return min(max(int(math.Ceil(float64(t.Sub(h.first))/float64(h.step))), 0), h.steps-1)
+}
+
+// A query is an expression and the handler of each series in its result.
+type query struct {
+	text string
+	add  func(*model.SampleStream)
+}
+
+func (h *History) queries() (queries []query) {
+	var names []string
+	for _, name := range h.Namespaces {
+		names = append(names, regexp.QuoteMeta(name))
+	}
+	namespaces, step := strconv.Quote(strings.Join(names, "|")), model.Duration(h.step).String()
+	const labels = "reporter, source_principal, source_workload, source_workload_namespace, destination_service, destination_port, " +
+		"destination_service_namespace, destination_workload, destination_workload_namespace, response_code, response_flags"
+	for _, metric := range []string{requestsMetric, openedMetric, closedMetric} {
+		for _, selector := range []string{
+			`reporter="waypoint", destination_service_namespace=~` + namespaces,
+			`reporter="destination", destination_workload_namespace=~` + namespaces,
+		} {
+			// increase() misses the first increment of a series, which is all that a
+			// caller that came once leaves behind. Every series that exists therefore
+			// yields a sample, and a new series counts with its whole value.
+			text := fmt.Sprintf(`sum by (%[1]s) ((last_over_time(%[2]s) unless last_over_time(%[2]s offset %[3]s)) or increase(%[2]s) or 0 * last_over_time(%[2]s))`,
+				labels, metric+"{"+selector+"}["+step+"]", step)
+			queries = append(queries, query{text, func(s *model.SampleStream) { h.addCalls(metric, s) }})
+		}
+	}
+	// The second pair of labels comes from older scrape configurations.
+	text := fmt.Sprintf(`count by (component, namespace, pod) (count_over_time(istio_build{component="proxy", namespace=~%[1]s}[%[2]s])) or `+
+		`count by (component, kubernetes_namespace, kubernetes_pod_name) (count_over_time(istio_build{component="proxy", kubernetes_namespace=~%[1]s}[%[2]s])) or `+
+		`count by (component) (count_over_time(istio_build{component="ztunnel"}[%[2]s]))`, namespaces, step)
+	return append(queries, query{text, h.addProxy})
+}
+
+const (
+	requestsMetric = "istio_requests_total"
+	openedMetric   = "istio_tcp_connections_opened_total"
+	closedMetric   = "istio_tcp_connections_closed_total"
+)
+
+// readSlice records nothing unless every query succeeds, so it can be retried.
+func (h *History) readSlice(ctx context.Context, p *Prometheus, queries []query, from, to int) error {
+	results := make([]model.Matrix, len(queries))
+	var warnings []string
+	for i, q := range queries {
+		result, more, err := p.queryRange(ctx, q.text, h.endOf(from), h.endOf(to-1), h.step)
+		if err != nil {
+			return err
+		}
+		results[i], warnings = result, append(warnings, more...)
+	}
+	for i, result := range results {
+		for _, series := range result {
+			if series != nil {
+				queries[i].add(series)
+			}
+		}
+	}
+	h.Warnings = slices.Compact(slices.Sorted(slices.Values(append(h.Warnings, warnings...))))
+	return nil
+}
+
+// label returns the value of a label. Istio writes "unknown" for a missing value.
+func label(s *model.SampleStream, name model.LabelName) string {
+	if value := string(s.Metric[name]); value != "unknown" {
+		return value
+	}
+	return ""
+}
+
+func (h *History) addCalls(metric string, s *model.SampleStream) {
+	e := traffic.Edge{
+		Reporter: label(s, "reporter"), Protocol: "tcp", Source: strings.TrimPrefix(label(s, "source_principal"), "spiffe://"),
+		Namespace: label(s, "destination_service_namespace"), Service: label(s, "destination_service"),
+	}
+	if metric == requestsMetric {
+		e.Protocol = "http"
+	}
+	if name := label(s, "source_workload"); e.Source == "" && name != "" {
+		e.SourceWorkload = label(s, "source_workload_namespace") + "/" + name
+	}
+	if e.Reporter == traffic.ReporterDestination {
+		e.Namespace, e.Workload = label(s, "destination_workload_namespace"), label(s, "destination_workload")
+	}
+	if port, err := strconv.ParseUint(label(s, "destination_port"), 10, 16); err == nil {
+		e.Port = uint16(port)
+	}
+	c := h.edges[e]
+	if c == nil {
+		c = &counts{steps: make(stepSet, h.steps)}
+		h.edges[e] = c
+	}
+	// ztunnel can count a connection as opened before it applies its policies, so the
+	// outcome of a connection is known only once it is closed.
+	denied := label(s, "response_code") == "403" || label(s, "response_flags") == "DENY"
+	c.denied = c.denied || denied
+	c.allowed = c.allowed || !denied && metric != openedMetric
+	for _, sample := range s.Values {
+		c.steps[h.stepAt(sample.Timestamp.Time())] = true
+		if metric != closedMetric && sample.Value > 0 {
+			c.total += float64(sample.Value)
+		}
+	}
+}
+
+func (h *History) addProxy(s *model.SampleStream) {
+	name := anyZtunnel
+	if label(s, "component") != anyZtunnel {
+		// A Deployment's pods are named NAME-HASH-SUFFIX.
+		parts := strings.Split(cmp.Or(label(s, "pod"), label(s, "kubernetes_pod_name")), "-")
+		name = cmp.Or(label(s, "namespace"), label(s, "kubernetes_namespace")) + "/" + strings.Join(parts[:max(len(parts)-2, 1)], "-")
+	}
+	if h.proxies[name] == nil {
+		h.proxies[name] = make(stepSet, h.steps)
+	}
+	for _, sample := range s.Values {
+		h.proxies[name][h.stepAt(sample.Timestamp.Time())] = true
+	}
+}
+
+func (h *History) summarize() {
+	scraped := make(stepSet, h.steps)
+	for steps := range maps.Values(h.proxies) {
+		scraped.add(steps)
+	}
+	for e, c := range h.edges {
+		scraped.add(c.steps)
+		h.Calls = append(h.Calls, traffic.Call{
+			Edge: e, Denied: c.denied && !c.allowed, Count: int(min(max(math.Round(c.total), 1), traffic.MaxCount)),
+			FirstSeen: h.endOf(slices.Index(c.steps, true)),
+		})
+	}
+	slices.SortFunc(h.Calls, func(a, b traffic.Call) int {
+		return cmp.Or(cmp.Compare(a.Namespace, b.Namespace), cmp.Compare(a.Service, b.Service), cmp.Compare(b.Reporter, a.Reporter),
+			cmp.Compare(a.Workload, b.Workload), cmp.Compare(a.Source, b.Source), cmp.Compare(a.SourceWorkload, b.SourceWorkload),
+			cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Port, b.Port))
+	})
+	h.Gaps = h.gaps(scraped, 0)
+}
+
+// gaps returns the periods without a sample, starting at the given step. The last
+// step has only just begun, so it is never a gap.
+func (h *History) gaps(scraped stepSet, from int) (gaps []traffic.Period) {
+	for i := from; i < h.steps-1; i++ {
+		switch {
+		case scraped[i]:
+		case i > from && !scraped[i-1]:
+			gaps[len(gaps)-1].End = h.endOf(i)
+		default:
+			gaps = append(gaps, traffic.Period{Start: h.endOf(i - 1), End: h.endOf(i)})
+		}
+	}
+	return gaps
+}

@@ -1,0 +1,49 @@
+package observe
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestParseResponse(t *testing.T) {
+	const data = `"status":"success","data":{"resultType":"matrix","result":[{"metric":{},"values":[[1,"2"]]}]}`
+	for _, tt := range []struct {
+		status   int
+		body     string
+		warnings int
+		err      string
+		split    bool
+	}{
+		{status: 200, body: `{` + data + `}`},
+		{status: 200, body: `{` + data + `,"infos":["metric might not be a counter"]}`},
+		{status: 200, body: `{` + data + `,"warnings":["a store is down"]}`, warnings: 1},
+		{status: 200, body: `{` + data + `,"isPartial":true}`, warnings: 1},
+		{status: 200, body: `{` + data, err: "not from the Prometheus API"},
+		{status: 200, body: `<html>Sign in`, err: "not from the Prometheus API"},
+		{status: 401, err: "--bearer-token-file"},
+		{status: 400, body: `{"status":"error","errorType":"bad_data","error":"parse error"}`, err: "parse error"},
+		{status: 422, body: `{"status":"error","errorType":"execution","error":"too many samples"}`, err: "too many samples", split: true},
+		{status: 503, body: `{"status":"error","errorType":"timeout","error":"timed out"}`, err: "timed out", split: true},
+		{status: 504, body: `<html>`, err: "504", split: true},
+	} {
+		result, warnings, err := parseResponse(tt.status, []byte(tt.body))
+		if tt.err == "" && (err != nil || len(result) != 1 || len(warnings) != tt.warnings) ||
+			tt.err != "" && (err == nil || !strings.Contains(err.Error(), tt.err) || errors.Is(err, errTooLarge) != tt.split) {
+			t.Errorf("%d %s: got %v, warnings %q, error %v", tt.status, tt.body, result, warnings, err)
+		}
+	}
+}
+
+func TestRunsWithin(t *testing.T) {
+	now := time.Date(2026, time.March, 3, 12, 0, 0, 0, time.UTC)
+	for schedule, want := range map[string]bool{
+		"* * * * *": true, "@daily": true, "0 3 * * SUN": true, "CRON_TZ=Nowhere/Town 0 3 * * *": true, "@every 1h": true,
+		"0 3 1 * *": false, "* * * 1-11 *": false, "0 0 30 2 *": false, "@yearly": false, "": false, "TZ=UTC": false, "soon": false,
+	} {
+		if got := runsWithin(schedule, 7*24*time.Hour, now); got != want {
+			t.Errorf("runsWithin(%q) = %v, want %v", schedule, got, want)
+		}
+	}
+}

@@ -1,0 +1,90 @@
+package observe
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/prometheus/common/model"
+)
+
+// Prometheus is a client of the Prometheus HTTP API.
+//
+// It does not use client_golang's API client, which drops the isPartial field of
+// compatible servers and cannot limit the size of a response.
+type Prometheus struct {
+	// URL is the server's base URL, without /api/v1.
+	URL *url.URL
+	// Token is sent as a bearer token unless it is empty.
+	Token  string
+	Client *http.Client
+}
+
+// maxResponse limits a response to 256 MiB. A larger one is requested in parts.
+const maxResponse = 256 << 20
+
+// errTooLarge marks an error that a shorter range may avoid.
+var errTooLarge = errors.New("the query exceeded a limit")
+
+// queryRange evaluates query at every step from start to end, inclusive. The
+// warnings mean that the result may be incomplete.
+func (p *Prometheus) queryRange(ctx context.Context, query string, start, end time.Time, step time.Duration) (model.Matrix, []string, error) {
+	form := url.Values{
+		"query": {query}, "start": {strconv.FormatInt(start.Unix(), 10)}, "end": {strconv.FormatInt(end.Unix(), 10)},
+		"step": {strconv.Itoa(int(step.Seconds()))},
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, p.URL.JoinPath("api/v1/query_range").String(), strings.NewReader(form.Encode()))
+	if err != nil {
+		return nil, nil, err
+	}
+	req.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	if p.Token != "" {
+		req.Header.Set("Authorization", "Bearer "+p.Token)
+	}
+	resp, err := p.Client.Do(req)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer func() { _ = resp.Body.Close() }() // The body was only read.
+	body, err := io.ReadAll(io.LimitReader(resp.Body, maxResponse+1))
+	if err != nil {
+		return nil, nil, fmt.Errorf("read the response from Prometheus: %w", err)
+	}
+	if len(body) > maxResponse {
+		return nil, nil, fmt.Errorf("%w: the response is larger than %d MiB", errTooLarge, maxResponse>>20)
+	}
+	return parseResponse(resp.StatusCode, body)
+}
+
+func parseResponse(status int, body []byte) (model.Matrix, []string, error) {
+	var r struct {
+		Status, ErrorType, Error string
+		Warnings                 []string // Unlike "infos", these can mean missing data.
+		IsPartial                bool     // VictoriaMetrics
+		Data                     struct {
+			ResultType string
+			Result     model.Matrix
+		}
+	}
+	err := json.Unmarshal(body, &r)
+	switch {
+	case status == http.StatusUnauthorized || status == http.StatusForbidden:
+		return nil, nil, fmt.Errorf("the Prometheus server responded with status %d; check the credentials in --bearer-token-file", status)
+	case r.ErrorType == "execution" || r.ErrorType == "timeout" || status == http.StatusGatewayTimeout:
+		return nil, nil, fmt.Errorf("%w: status %d: %q", errTooLarge, status, r.Error)
+	case r.Status == "error":
+		return nil, nil, fmt.Errorf("the Prometheus server responded with status %d: %q", status, r.Error)
+	case err != nil || status != http.StatusOK || r.Status != "success" || r.Data.ResultType != "matrix":
+		return nil, nil, fmt.Errorf("the response is not from the Prometheus API (status %d, body %.80q); check the URL", status, body)
+	case r.IsPartial:
+		r.Warnings = append(r.Warnings, "the server returned a partial response")
+	}
+	return r.Data.Result, r.Warnings, nil
+}

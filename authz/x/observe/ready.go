@@ -1,0 +1,271 @@
+package observe
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/prometheus/common/model"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
+	"github.com/gowaypoint/gowaypoint/authz/x/way"
+)
+
+// A Status says whether a Service's policies are safe to enforce.
+type Status string
+
+// The statuses. Evidence against enforcement takes precedence over missing evidence.
+const (
+	Ready      Status = "READY"
+	NotYet     Status = "NOT YET"
+	CannotTell Status = "CANNOT TELL"
+)
+
+// A Result is the status of one Service or ServiceEntry, or of a workload that is
+// called without one.
+type Result struct {
+	For    string `json:"for"`
+	Status Status `json:"status"`
+	// Callers is the number of client identities that the policies allow.
+	Callers int      `json:"callers"`
+	Reasons []Reason `json:"reasons"`
+}
+
+// A Reason explains why a Service is not ready.
+type Reason struct {
+	// Kind is denied, new-caller, undecided, gap, no-traffic, cronjob or incomplete.
+	Kind    string `json:"kind"`
+	Message string `json:"message"`
+}
+
+// A Check compares policies with a [History].
+type Check struct {
+	// Policies must not have dry-run annotations: see [EnforceAll].
+	Policies *traffic.Policies
+	// StableFor is how long the history must be free of gaps and new callers.
+	StableFor time.Duration
+	// IgnoreCronJobs lists CronJobs as NAMESPACE/NAME.
+	IgnoreCronJobs []string
+}
+
+// EnforceAll removes the dry-run annotation from every policy in set. It must be
+// called before the policies are evaluated.
+func EnforceAll(set *manifest.Set) {
+	for i := range set.Policies {
+		p := &set.Policies[i]
+		p.Annotations = maps.Clone(p.Annotations)
+		delete(p.Annotations, istio.DryRun)
+	}
+}
+
+// Namespaces returns the namespaces whose metrics a [Check] of set needs.
+func Namespaces(set *manifest.Set) []string {
+	all := map[string]bool{}
+	for _, s := range set.Mesh.Services {
+		if all[s.Namespace] = true; s.Waypoint != nil {
+			all[s.Waypoint.Namespace] = true
+		}
+	}
+	for _, p := range set.Policies {
+		all[p.Namespace] = true
+	}
+	return slices.Sorted(maps.Keys(all))
+}
+
+// subject collects the evidence about one destination.
+type subject struct {
+	*Result
+	object istio.Object
+	calls  []*traffic.Call
+}
+
+func (s *subject) add(kind, format string, args ...any) {
+	reason := Reason{kind, fmt.Sprintf(format, args...)}
+	if n := len(s.Reasons); n == 0 || s.Reasons[n-1] != reason {
+		s.Reasons = append(s.Reasons, reason)
+	}
+	if kind == "denied" || kind == "new-caller" {
+		s.Status = NotYet
+	} else if s.Status == Ready {
+		s.Status = CannotTell
+	}
+}
+
+// Run returns a result for every destination to which a policy applies, and the
+// names of the other destinations.
+func (c *Check) Run(h *History) (results []Result, unprotected []string) {
+	set := c.Policies.Set
+	subjects := map[string]*subject{}
+	get := func(o istio.Object) *subject {
+		name := manifest.ObjectName(o)
+		if subjects[name] == nil {
+			subjects[name] = &subject{Result: &Result{For: name, Status: Ready, Reasons: []Reason{}}, object: o}
+		}
+		return subjects[name]
+	}
+	for _, s := range set.Mesh.Services {
+		if !set.IsGateway(s.Namespace, s.Selector) {
+			get(s.Object)
+		}
+	}
+	for _, o := range set.Targets() {
+		if o.Kind == "Service" || o.Kind == "ServiceEntry" {
+			get(o)
+		}
+	}
+	for i := range h.Calls {
+		call := &h.Calls[i]
+		o, ok := call.Entry().Destination(set)
+		if !ok {
+			o = istio.Object{Kind: "Workload", Namespace: call.Namespace, Name: call.Workload}
+		}
+		if o.Name == "" {
+			o = istio.Object{Kind: "Host", Namespace: call.Namespace, Name: call.Service}
+		}
+		s := get(o)
+		s.calls = append(s.calls, call)
+	}
+	slow := slices.DeleteFunc(slices.Clone(set.CronJobs()), func(job manifest.CronJob) bool {
+		return slices.Contains(c.IgnoreCronJobs, job.Namespace+"/"+job.Name) || runsWithin(job.Schedule, c.StableFor, h.End)
+	})
+	for _, name := range slices.Sorted(maps.Keys(subjects)) {
+		s := subjects[name]
+		enforcers, err := c.enforcers(s.object)
+		if err != nil {
+			s.add("undecided", "it receives traffic, but its policies are unknown; add its manifests to the input")
+		} else if len(enforcers) == 0 {
+			unprotected = append(unprotected, name)
+			continue
+		} else {
+			c.checkCalls(s, h, c.checkGaps(s, h, enforcers))
+			c.checkCronJobs(s, slow)
+		}
+		for _, warning := range h.Warnings {
+			s.add("incomplete", "the metrics may be incomplete: Prometheus warned %q", warning)
+		}
+		results = append(results, *s.Result)
+	}
+	return results, unprotected
+}
+
+// enforcers returns the proxies in front of o that have a policy.
+func (c *Check) enforcers(o istio.Object) (proxies []way.Proxy, err error) {
+	set := c.Policies.Set
+	plan, err := way.Find(set, way.Options{Choice: manifest.Choice{For: manifest.ObjectName(o)}, Pods: c.Policies.Pods, Exact: true})
+	if err != nil {
+		return nil, err
+	}
+	for _, w := range plan.Ways {
+		for _, p := range w.Proxies {
+			rules, err := istio.Compile(set.PoliciesFor(&p.Target.Target), p.Target.Target)
+			if err != nil {
+				return nil, err
+			}
+			if rules.Allow.Enforced != nil || rules.Deny.Enforced != nil || len(rules.Custom) > 0 {
+				proxies = append(proxies, p)
+			}
+		}
+	}
+	return proxies, nil
+}
+
+// checkGaps reports periods in which Prometheus has no sample from an enforcing
+// proxy. It returns the first step in which every such proxy had one.
+func (c *Check) checkGaps(s *subject, h *History, enforcers []way.Proxy) (firstScraped int) {
+	scraped := map[string]stepSet{}
+	for _, p := range enforcers {
+		name, reporter, proxy := "ztunnel or the sidecars", traffic.ReporterDestination, anyZtunnel
+		if p.Enforcer != istio.ByZtunnel {
+			proxy = p.At.Namespace + "/" + p.At.Name
+		}
+		if p.Enforcer == istio.ByWaypoint {
+			name, reporter = "the waypoint", traffic.ReporterWaypoint
+		}
+		if scraped[name] == nil {
+			scraped[name] = make(stepSet, h.steps)
+		}
+		scraped[name].add(h.proxies[proxy])
+		for _, call := range s.calls {
+			if call.Reporter == reporter {
+				scraped[name].add(h.edges[call.Edge].steps)
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(scraped)) {
+		firstScraped = max(firstScraped, slices.Index(scraped[name], true))
+		switch gaps := h.gaps(scraped[name], h.stepAt(h.End.Add(-c.StableFor))); {
+		case !slices.Contains(scraped[name], true):
+			s.add("gap", "Prometheus has no metrics from %s", name)
+		case len(gaps) == 1:
+			s.add("gap", "Prometheus has no metrics from %s from %s", name, gaps[0])
+		case len(gaps) > 1:
+			s.add("gap", "Prometheus has no metrics from %s for %d periods, most recently from %s", name, len(gaps), gaps[len(gaps)-1])
+		}
+	}
+	return firstScraped
+}
+
+func (c *Check) checkCalls(s *subject, h *History, firstScraped int) {
+	set := c.Policies.Set
+	firstSeen := map[string]time.Time{}
+	received := false
+	for _, call := range s.calls {
+		if call.Denied {
+			continue // Enforcing the policies cannot break it.
+		}
+		received = true
+		e, client := call.Entry(), call.Source
+		if client == "" {
+			client = cmp.Or(call.SourceWorkload, "a client") + " without an identity"
+		}
+		from := client
+		if target, _ := e.Target(set); target.Kind == "Workload" {
+			from += " to the pods' own addresses"
+		}
+		switch answer, err := c.Policies.Decide(e); {
+		case err != nil:
+			s.add("undecided", "calls from %s cannot be evaluated: %v", from, err)
+		case answer.Verdict == traffic.Denied:
+			s.add("denied", "calls from %s would be denied", from)
+		case answer.Verdict == traffic.Unknown:
+			s.add("undecided", "the decision for calls from %s depends on the %s, which metrics do not record; replay an access log instead", from, answer.Why())
+		case answer.Provider != "":
+			s.add("undecided", "the decision for calls from %s depends on extension provider %q", from, answer.Provider)
+		default:
+			if svc := set.Service(s.object); svc != nil && svc.Waypoint != nil && e.IsFrom(set.WaypointPrincipal(*svc.Waypoint)) {
+				continue // The waypoint reports the real clients.
+			}
+			if first, ok := firstSeen[client]; !ok || call.FirstSeen.Before(first) {
+				firstSeen[client] = call.FirstSeen
+			}
+		}
+	}
+	if !received {
+		s.add("no-traffic", "no traffic was observed")
+	}
+	s.Callers = len(firstSeen)
+	for _, client := range slices.Sorted(maps.Keys(firstSeen)) {
+		// A caller in the first step with data may be much older.
+		if first := firstSeen[client]; first.After(h.End.Add(-c.StableFor)) && first.After(h.endOf(firstScraped)) {
+			s.add("new-caller", "%s first called within the last %s, so more callers may appear", client, model.Duration(c.StableFor))
+		}
+	}
+}
+
+// checkCronJobs reports the jobs that might not have run yet and would not be
+// allowed.
+func (c *Check) checkCronJobs(s *subject, jobs []manifest.CronJob) {
+	policies := *c.Policies
+	policies.Choice.For = s.For
+	for _, job := range jobs {
+		call := traffic.Call{Edge: traffic.Edge{Source: policies.Set.Principal(job.Namespace, job.ServiceAccount)}, Count: 1}
+		if answer, err := policies.Decide(call.Entry()); err != nil || answer.Verdict != traffic.Allowed {
+			s.add("cronjob", "CronJob %s/%s (%q) can pause for longer than %s and may be denied; if it does not call this Service, pass --ignore-cronjob %[1]s/%[2]s",
+				job.Namespace, job.Name, job.Schedule, model.Duration(c.StableFor))
+		}
+	}
+}

@@ -1,0 +1,145 @@
+package traffic
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// CallsFormat identifies each line that "waypoint authz observe" writes. Fields may
+// be added without changing it.
+const CallsFormat = "gowaypoint.calls/v1"
+
+// A Window describes the period that a list of calls covers.
+type Window struct {
+	Start      time.Time `json:"start"`
+	End        time.Time `json:"end"`
+	Namespaces []string  `json:"namespaces"`
+	// Gaps are the periods without metrics.
+	Gaps []Period `json:"gaps,omitempty"`
+	// Warnings are Prometheus's reasons why the result may be incomplete.
+	Warnings []string `json:"warnings,omitempty"`
+}
+
+// A Period is a span of time.
+type Period struct {
+	Start time.Time `json:"start"`
+	End   time.Time `json:"end"`
+}
+
+func (p Period) String() string {
+	return p.Start.UTC().Format(time.RFC3339) + " to " + p.End.UTC().Format(time.RFC3339)
+}
+
+// The values of [Edge.Reporter], which are those of Istio's reporter label.
+const (
+	ReporterWaypoint    = "waypoint"
+	ReporterDestination = "destination" // ztunnel or a sidecar
+)
+
+// An Edge is a client and what it called.
+type Edge struct {
+	Reporter string `json:"reporter"`
+	// Protocol is "http" or "tcp". ztunnel reports everything as "tcp".
+	Protocol string `json:"protocol"`
+	// Source is the client's identity. If it has none, SourceWorkload may name it as
+	// NAMESPACE/NAME.
+	Source         string `json:"source"`
+	SourceWorkload string `json:"sourceWorkload,omitempty"`
+	// Namespace is the destination's. Service is a host name; it is empty for a call
+	// to a pod's own address. Workload is set if the reporter is the destination.
+	Namespace string `json:"namespace"`
+	Service   string `json:"service,omitempty"`
+	Workload  string `json:"workload,omitempty"`
+	// Port is zero unless the metrics have a destination_port label.
+	Port uint16 `json:"port,omitempty"`
+}
+
+// A Call summarizes the traffic of one [Edge].
+type Call struct {
+	Edge
+	// Denied is true if every request or connection was denied.
+	Denied bool `json:"denied,omitempty"`
+	// Count estimates the requests or connections. It is at least 1.
+	Count int `json:"count"`
+	// FirstSeen is the end of the first step in which Prometheus has the edge.
+	FirstSeen time.Time `json:"firstSeen"`
+}
+
+// Entry returns c as an access log entry.
+func (c *Call) Entry() *Entry {
+	e := &Entry{Has: Identity, Service: strings.ToLower(c.Service), Refused: c.Denied, Count: c.Count, namespace: c.Namespace}
+	e.Source, e.TCP = c.Source, c.Protocol == "tcp"
+	if e.atPods = c.Reporter == ReporterDestination; e.atPods && c.Workload != "" {
+		e.workload = istio.Object{Kind: "Workload", Namespace: c.Namespace, Name: c.Workload}
+	}
+	e.blind = e.atPods && e.TCP
+	if c.Port != 0 {
+		e.Has, e.Port, e.dialled = e.Has|Port, c.Port, c.Port
+	}
+	return e
+}
+
+type lineHeader struct {
+	Format string `json:"format"`
+	Kind   string `json:"kind"`
+}
+
+// WriteCalls writes a window and its calls as JSON Lines. Each line names the
+// format, so files can be concatenated and filtered.
+func WriteCalls(w io.Writer, window Window, calls []Call) error {
+	out := json.NewEncoder(w)
+	err := out.Encode(struct {
+		lineHeader
+		Window
+	}{lineHeader{CallsFormat, "window"}, window})
+	for i := 0; i < len(calls) && err == nil; i++ {
+		err = out.Encode(struct {
+			lineHeader
+			Call
+		}{lineHeader{CallsFormat, "call"}, calls[i]})
+	}
+	return err
+}
+
+func isCallsLine(v map[string]any) bool {
+	format, _ := v["format"].(string)
+	return strings.HasPrefix(format, "gowaypoint.calls/")
+}
+
+// callsLine reads one line of the calls format and returns the number of lines that
+// it accounted for.
+func (r *Reader) callsLine(v map[string]any, each func(*Entry)) int {
+	if v["format"] != CallsFormat {
+		r.err = fmt.Errorf("%s: line %d: unsupported format %q; this version reads %s", r.file, r.number, v["format"], CallsFormat)
+		return 0
+	}
+	var line struct {
+		lineHeader
+		Window
+		Call
+	}
+	text, err := json.Marshal(v)
+	if err != nil || json.Unmarshal(text, &line) != nil {
+		return 0
+	}
+	if line.Kind == "window" {
+		r.Stats.Windows = append(r.Stats.Windows, line.Window)
+		return 1
+	}
+	_, hasSource := v["source"]
+	valid := line.Kind == "call" && hasSource && (line.Source == "" || isIdentity(line.Source)) &&
+		(line.Reporter == ReporterWaypoint || line.Reporter == ReporterDestination) &&
+		(line.Protocol == "http" || line.Protocol == "tcp") && line.Count > 0 && line.Count <= MaxCount
+	if !valid {
+		return 0
+	}
+	return r.entry(line.Entry(), each)
+}
+
+// MaxCount is the largest [Call.Count]. It keeps sums far from overflowing.
+const MaxCount = 1<<31 - 1

@@ -1,0 +1,69 @@
+package traffic
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+)
+
+// Identify fills in a missing client identity from the Pod in set that has the
+// client's address. It reports whether it did.
+func (e *Entry) Identify(set *manifest.Set) bool {
+	if set == nil || e.Has&Identity != 0 || e.Has&SourceIP == 0 {
+		return false
+	}
+	principal := set.PrincipalAt(e.SourceIP)
+	if principal != "" {
+		e.Has, e.Source, e.anonymous = e.Has|Identity, principal, false
+	}
+	return principal != ""
+}
+
+// Destination returns the Service or ServiceEntry that was called. A call to a
+// pod's own address belongs to the first Service that selects the pod. If set is
+// nil, only the host names of Services are recognized.
+func (e *Entry) Destination(set *manifest.Set) (istio.Object, bool) {
+	o, isService := e.Object()
+	if set == nil || isService && set.Service(o) != nil {
+		return o, isService
+	}
+	if serviceEntry, ok := set.ServiceEntryFor(e.Service, e.namespace); ok {
+		return serviceEntry, true
+	}
+	if e.Service == "" && e.workload.Name != "" {
+		isCalled := func(w *istio.Workload) bool { return w.Name == e.workload.Name }
+		for _, s := range set.Mesh.Services {
+			if s.Namespace == e.workload.Namespace && len(s.Selector) > 0 && slices.ContainsFunc(set.Selected(s.Namespace, s.Selector), isCalled) {
+				return s.Object, true
+			}
+		}
+	}
+	return o, isService
+}
+
+// Target returns the object whose policies decide about e. That is the workload if
+// the metrics show that the call did not pass through its Service's waypoint.
+func (e *Entry) Target(set *manifest.Set) (istio.Object, bool) {
+	o, ok := e.Destination(set)
+	if e.workload.Name == "" {
+		return o, ok
+	}
+	if s := set.Service(o); e.Service == "" || s != nil && s.Waypoint != nil && !e.IsFrom(set.WaypointPrincipal(*s.Waypoint)) {
+		return e.workload, true
+	}
+	return o, ok
+}
+
+// IsFrom reports whether the client has the given identity.
+func (e *Entry) IsFrom(principal string) bool {
+	return e.Has&Identity != 0 && strings.TrimPrefix(e.Source, "spiffe://") == principal
+}
+
+// weight is the number of requests that e stands for.
+func (e *Entry) weight() int { return max(e.Count, 1) }
+
+// IdentifiedNote warns that [Entry.Identify] was used.
+const IdentifiedNote = "client identities were derived from the addresses of Pods in the input, which is wrong if an address " +
+	"belonged to another pod when the request was logged"

@@ -1,0 +1,133 @@
+//go:build prometheus
+
+package leastprivilege
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+)
+
+const day = 24 * time.Hour
+
+// history builds weeks of samples in the OpenMetrics format.
+type history struct {
+	strings.Builder
+	now time.Time
+}
+
+// add adds a series that starts at 1 and has a sample every ten minutes. The times
+// are before now.
+func (h *history) add(series string, from, to time.Duration, increment int) {
+	for value, age := 1, from; age >= to; value, age = value+increment, age-10*time.Minute {
+		fmt.Fprintf(h, "%s %d %d\n", series, value, h.now.Add(-age).Unix())
+	}
+}
+
+func request(client, service, pod string, status int) string {
+	return fmt.Sprintf(`istio_requests_total{reporter="waypoint",source_principal="spiffe://cluster.local/ns/web/sa/%s",destination_service=%q,`+
+		`destination_service_namespace="shop",response_code="%d",response_flags="-",pod=%q}`, client, service, status, pod)
+}
+
+// connection has the labels that ztunnel uses for an inbound connection.
+func connection(event, principal, service, workload, flags string) string {
+	return fmt.Sprintf(`istio_tcp_connections_%s_total{reporter="destination",source_principal=%q,source_workload="client",source_workload_namespace="web",`+
+		`destination_service=%q,destination_workload=%q,destination_workload_namespace="shop",response_flags=%q}`, event, principal, service, workload, flags)
+}
+
+func service(name string) string {
+	return fmt.Sprintf(`---
+apiVersion: v1
+kind: Service
+metadata: {name: %[1]s, namespace: shop}
+spec: {selector: {app: %[1]s}, ports: [{name: http, port: 80, targetPort: 8080}]}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: %[1]s, namespace: shop, labels: {app: %[1]s}}
+spec: {containers: [{name: app, image: app}]}
+`, name)
+}
+
+const serviceEntry = `---
+apiVersion: networking.istio.io/v1
+kind: ServiceEntry
+metadata: {name: payments, namespace: shop}
+spec: {hosts: [pay.example.com], resolution: DNS, ports: [{name: http, number: 80, protocol: HTTP}]}
+`
+
+func cronJob(name, schedule string) string {
+	return fmt.Sprintf(`apiVersion: batch/v1
+kind: CronJob
+metadata: {name: %[1]s, namespace: web}
+spec: {schedule: %[2]q, jobTemplate: {spec: {template: {spec: {serviceAccountName: %[1]s}}}}}
+---
+`, name, schedule)
+}
+
+// The guide's commands run unchanged against two weeks of history.
+func TestTwoWeeksOfHistory(t *testing.T) {
+	t.Parallel()
+	const web, svc, start = "spiffe://cluster.local/ns/web/sa/", ".shop.svc.cluster.local", 15 * day
+	h := &history{now: time.Now()}
+	// Prometheus missed the waypoint for three hours, nine days ago.
+	for pod, period := range map[string][2]time.Duration{"waypoint-1-a": {start, 9 * day}, "waypoint-2-b": {9*day - 3*time.Hour, 0}} {
+		h.add(`istio_build{component="proxy",namespace="shop",pod="`+pod+`"}`, period[0], period[1], 0)
+		for _, host := range []string{"cart" + svc, "orders" + svc, "stock" + svc, "pay.example.com"} {
+			h.add(request("front", host, pod, 200), period[0], period[1], 5)
+		}
+	}
+	h.add(`istio_build{component="ztunnel"}`, start, 0, 0)
+	h.add(request("monthly", "cart"+svc, "waypoint-1-a", 200), 10*day, 9*day, 0)
+	h.add(request("blocked", "cart"+svc, "waypoint-2-b", 403), day, 0, 1)
+	h.add(request("newcomer", "orders"+svc, "waypoint-2-b", 200), 2*day, 0, 1)
+	h.add(connection("opened", "spiffe://cluster.local/ns/shop/sa/waypoint", "cart"+svc, "cart", "-"), start, 0, 1)
+	h.add(connection("opened", web+"backup", "unknown", "cart", "-"), 12*day, 0, 0)
+	h.add(connection("opened", web+"scanner", "unknown", "cart", "-"), day, 0, 1)
+	h.add(connection("closed", web+"scanner", "unknown", "cart", "DENY"), day, 0, 1)
+	h.add(connection("opened", "unknown", "unknown", "stock", "-"), start, 0, 1)
+
+	w := newWorkspace(t)
+	w.write("samples.txt", h.String()+"# EOF\n")
+	must(t, w.try("promtool tsdb create-blocks-from openmetrics --max-block-duration=500h samples.txt data", 0))
+	// The limit is too low for a whole day, so the slices must be split.
+	w.startPrometheus("", "--query.max-samples=600")
+	w.write("mesh/mesh.yaml", namespace("shop")+service("cart")+service("orders")+service("stock")+service("idle")+serviceEntry)
+	w.write("policies/shop.yaml", "")
+	observe, suggest, ready := guideCommands(t)
+	must(t, w.try(observe, 0, "reading metrics: "))
+	must(t, w.try(suggest, 0))
+	w.expect("cat policies/shop.yaml", 0, "allowed but rare", "#   1 request: a call from cluster.local/ns/web/sa/monthly", "kind: ServiceEntry")
+	w.expect(`mkdir enforced && sed '/dry-run/s/true/false/' policies/shop.yaml > enforced/shop.yaml`, 0)
+	w.expect("waypoint authz lint enforced/ mesh/", 0)
+	w.expect("waypoint authz replay -f enforced/ -f mesh/ calls.jsonl", 1, "DENIED  calls to Service/shop/cart from cluster.local/ns/web/sa/blocked",
+		"DENIED  calls to Workload/shop/stock from nobody")
+	for _, tt := range []struct {
+		client, target string
+		code           int
+	}{
+		{"front", "Service/shop/cart", 0}, {"monthly", "Service/shop/cart", 0}, {"blocked", "Service/shop/cart", 1}, {"backup", "Service/shop/cart", 1},
+		{"front", "Pod/shop/cart", 1}, {"backup", "Pod/shop/cart", 0}, {"scanner", "Pod/shop/cart", 1},
+		{"front", "ServiceEntry/shop/payments", 0}, {"monthly", "ServiceEntry/shop/payments", 1},
+	} {
+		w.expect("waypoint authz check -f enforced/ -f mesh/ --for "+tt.target+" --source "+web+tt.client, tt.code)
+	}
+
+	w.expect(ready, 1, "READY        Service/shop/cart (allowed callers: 3)", "READY        ServiceEntry/shop/payments",
+		"NOT YET      Service/shop/orders", "sa/newcomer first called within the last 1w",
+		"NOT YET      Service/shop/stock", "calls from web/client without an identity to the pods' own addresses would be denied",
+		"No policy applies to Service/shop/idle.")
+	payments := ready + " --for ServiceEntry/shop/payments"
+	w.expect(payments, 0)
+	w.expect(strings.Replace(payments, "7d", "10d", 1), 2, "CANNOT TELL", "Prometheus has no metrics from the waypoint from")
+	w.write("jobs/jobs.yaml", cronJob("report", "0 3 1 * *")+cronJob("nightly", "@daily")+cronJob("front", "@yearly"))
+	w.expect(payments+" -f jobs/", 2, "CronJob web/report")
+	w.expect(payments+" -f jobs/ --ignore-cronjob web/report", 0)
+	w.write("deny/all.yaml", `apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: nothing, namespace: shop}
+spec: {targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: waypoint}]}`)
+	w.expect(ready+" -f deny/ --for Service/shop/idle -o json", 2, `"status": "CANNOT TELL"`, `"kind": "no-traffic"`)
+	w.expect(strings.Replace(observe, "-n shop", `-n 'a}|.*'`, 1), 2, "no calls to namespace")
+}

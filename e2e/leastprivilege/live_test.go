@@ -1,0 +1,122 @@
+//go:build prometheus
+
+package leastprivilege
+
+import (
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+)
+
+const echo = `---
+apiVersion: v1
+kind: Service
+metadata: {name: echo-v1}
+spec:
+  selector: {app: echo, version: v1}
+  ports: [{name: http, port: 80, targetPort: 8080}, {name: tcp, port: 90, targetPort: 8080}]
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: echo-v1, labels: {app: echo, version: v1}}
+spec: {serviceAccountName: echo}
+`
+
+// startPod starts a waypoint and makes it the only target of Prometheus.
+func startPod(t *testing.T, w *workspace, name string) *fake.Mesh {
+	t.Helper()
+	m := fake.Start(t, fake.Options{})
+	a := admin.New(admin.Sources{Proxy: m.Server, Version: "0.0.0", Level: new(slog.LevelVar)}, admin.Options{
+		AdminAddr: "127.0.0.1:0", StatusAddr: "127.0.0.1:0", HealthAddr: "127.0.0.1:0", PrometheusAddr: "127.0.0.1:0",
+		Logger: slog.New(slog.DiscardHandler),
+	})
+	must(t, a.Listen())
+	go func() { _ = a.Run(t.Context()) }() // It ends with the test.
+	t.Cleanup(a.Close)
+	w.write("targets.json", fmt.Sprintf(`[{"targets": [%q], "labels": {"namespace": "default", "pod": %q}}]`, a.StatusAddr(), name))
+	return m
+}
+
+func call(t *testing.T, m *fake.Mesh, client string) int {
+	t.Helper()
+	c := m.Client(client).HTTP("10.96.0.11:80", false)
+	defer c.CloseIdleConnections()
+	resp, err := c.Get("http://echo-v1/") //nolint:noctx // The client has a timeout.
+	must(t, err)
+	_, err = io.Copy(io.Discard, resp.Body)
+	must(t, err)
+	must(t, resp.Body.Close())
+	return resp.StatusCode
+}
+
+// A namespace goes from no policy to enforcement while Prometheus scrapes its
+// waypoint. The periods are seconds instead of days.
+func TestFromNoPolicyToEnforcement(t *testing.T) {
+	t.Parallel()
+	w := newWorkspace(t)
+	w.write("mesh/mesh.yaml", namespace("default")+echo)
+	w.write("policies/shop.yaml", "")
+	w.write("targets.json", "[]")
+	w.startPrometheus(`scrape_configs:
+- {job_name: pods, scrape_interval: 1s, metrics_path: /stats/prometheus, file_sd_configs: [{files: [targets.json], refresh_interval: 1s}]}`)
+	observe, suggest, ready := guideCommands(t)
+	observe = strings.Replace(observe, "-n shop --since 14d", "-n default --since 10m --step 3s", 1)
+	ready = strings.Replace(ready, "7d", "6s --since 10m --step 3s", 1)
+	observed := func(client string) {
+		t.Helper()
+		fake.Eventually(t, client+" is observed", func() error {
+			return w.try(observe+" && cat calls.jsonl", 0, `"source":"cluster.local/ns/default/sa/`+client+`"`)
+		})
+	}
+	t.Run("first pod", func(t *testing.T) {
+		if status := call(t, startPod(t, w, "waypoint-6d4f-aaaaa"), "curl"); status != http.StatusOK {
+			t.Fatal(status)
+		}
+		observed("curl")
+	})
+
+	m := startPod(t, w, "waypoint-6d4f-bbbbb")
+	call(t, m, "sleep")
+	observed("sleep")
+	must(t, w.try(suggest, 0))
+	dryRun := w.read("policies/shop.yaml")
+	m.Istiod.Apply(dryRun)
+	// This mesh has no ztunnel, so only the policy for the waypoint can become ready.
+	fake.Eventually(t, "CANNOT TELL", func() error { return w.try(ready, 2, "CANNOT TELL", "no metrics from ztunnel") })
+	forWaypoint, _, _ := strings.Cut(dryRun, "---\n# Restricts direct access")
+	w.write("policies/shop.yaml", forWaypoint)
+	fake.Eventually(t, "READY", func() error { return w.try(ready, 0, "READY        Service/default/echo-v1 (allowed callers: 2)") })
+	w.expect(strings.Replace(ready, "6s", "9m", 1), 1, "NOT YET", "sa/sleep first called within the last 9m", "Prometheus has no metrics from the waypoint")
+
+	w.write("paths/policy.yaml", `apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: no-admin}
+spec: {action: DENY, targetRefs: [{kind: Service, group: "", name: echo-v1}], rules: [{to: [{operation: {paths: [/admin], ports: ["80"]}}]}]}`)
+	fake.Eventually(t, "CANNOT TELL", func() error { return w.try(ready+" -f paths/", 2, "CANNOT TELL", "depends on the path") })
+
+	if status := call(t, m, "sleep.other"); status != http.StatusOK {
+		t.Fatalf("a dry-run policy resulted in status %d", status)
+	}
+	fake.Eventually(t, "NOT YET", func() error {
+		return w.try(ready, 1, "NOT YET", "calls from cluster.local/ns/other/sa/sleep would be denied")
+	})
+
+	m.Istiod.Apply(strings.ReplaceAll(dryRun, "  annotations:\n    istio.io/dry-run: \"true\"\n", ""))
+	fake.Eventually(t, "the unknown caller is denied", func() error {
+		if status := call(t, m, "sleep.other"); status != http.StatusForbidden {
+			return fmt.Errorf("status %d", status)
+		}
+		return nil
+	})
+	for _, client := range []string{"curl", "sleep"} {
+		if status := call(t, m, client); status != http.StatusOK {
+			t.Errorf("%s: status %d after enforcement", client, status)
+		}
+	}
+}

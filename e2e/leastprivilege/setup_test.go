@@ -1,0 +1,159 @@
+//go:build prometheus
+
+package leastprivilege
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	istiolog "istio.io/istio/pkg/log"
+
+	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
+	"github.com/gowaypoint/gowaypoint/e2e/fake"
+)
+
+func TestMain(m *testing.M) {
+	for _, s := range istiolog.Scopes() {
+		s.SetOutputLevel(istiolog.NoneLevel)
+	}
+	code := m.Run()
+	_ = os.Remove(fake.AccessLog()) // It may not exist.
+	os.Exit(code)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// A workspace is a user's directory and a Prometheus server.
+type workspace struct {
+	t           *testing.T
+	dir, binary string
+	prometheus  string // URL
+}
+
+func newWorkspace(t *testing.T) *workspace {
+	t.Helper()
+	binary, err := subject.Built(t.Context(), t.TempDir())
+	must(t, err)
+	return &workspace{t: t, dir: t.TempDir(), binary: binary}
+}
+
+func (w *workspace) write(name, text string) {
+	w.t.Helper()
+	path := filepath.Join(w.dir, name)
+	must(w.t, os.MkdirAll(filepath.Dir(path), 0o750))
+	must(w.t, os.WriteFile(path, []byte(text), 0o600))
+}
+
+func (w *workspace) read(name string) string {
+	w.t.Helper()
+	text, err := os.ReadFile(filepath.Join(w.dir, name))
+	must(w.t, err)
+	return string(text)
+}
+
+// run runs a shell command in which "waypoint" is the binary under test, and
+// localhost:9090 is the test's server.
+func (w *workspace) run(command string) (output string, code int) {
+	w.t.Helper()
+	command = strings.ReplaceAll(command, "http://localhost:9090", w.prometheus)
+	cmd := exec.CommandContext(w.t.Context(), "sh", "-c", `waypoint() { "$0" "$@"; }; `+command, w.binary)
+	cmd.Dir = w.dir
+	out, err := cmd.CombinedOutput()
+	if exit := (*exec.ExitError)(nil); !errors.As(err, &exit) {
+		must(w.t, err)
+	}
+	return string(out), cmd.ProcessState.ExitCode()
+}
+
+// try returns an error unless command has the exit code and prints all of want.
+func (w *workspace) try(command string, code int, want ...string) error {
+	w.t.Helper()
+	out, got := w.run(command)
+	for _, text := range want {
+		if !strings.Contains(out, text) {
+			return fmt.Errorf("%s: missing %q in:\n%s", command, text, out)
+		}
+	}
+	if got != code {
+		return fmt.Errorf("%s: exit code %d, want %d:\n%s", command, got, code, out)
+	}
+	return nil
+}
+
+func (w *workspace) expect(command string, code int, want ...string) {
+	w.t.Helper()
+	if err := w.try(command, code, want...); err != nil {
+		w.t.Error(err)
+	}
+}
+
+// startPrometheus starts a server whose database is the data directory.
+func (w *workspace) startPrometheus(config string, args ...string) {
+	t := w.t
+	t.Helper()
+	w.write("prometheus.yml", config)
+	var lc net.ListenConfig
+	l, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0")
+	must(t, errors.Join(err, l.Close()))
+	w.prometheus = "http://" + l.Addr().String()
+	args = append(args, "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--storage.tsdb.retention.time=60d", "--web.listen-address="+l.Addr().String())
+	cmd := exec.CommandContext(t.Context(), "prometheus", args...)
+	var log bytes.Buffer
+	cmd.Dir, cmd.Stderr = w.dir, &log
+	must(t, cmd.Start())
+	t.Cleanup(func() {
+		if _ = cmd.Wait(); t.Failed() { // The end of the test has killed it.
+			t.Logf("the end of Prometheus's log:\n%s", log.Bytes()[max(log.Len()-1000, 0):])
+		}
+	})
+	fake.Eventually(t, "Prometheus is ready", func() error {
+		resp, err := http.Get(w.prometheus + "/-/ready") //nolint:noctx // Eventually limits the time.
+		if err == nil && resp.Body.Close() == nil && resp.StatusCode != http.StatusOK {
+			err = errors.New(resp.Status)
+		}
+		return err
+	})
+}
+
+// guideCommands returns the guide's observe, suggest and ready commands.
+func guideCommands(t *testing.T) (observe, suggest, ready string) {
+	t.Helper()
+	page, err := os.ReadFile("../../docs/guides/least-privilege.md")
+	must(t, err)
+	var commands []string
+	for line := range strings.Lines(string(page)) {
+		if strings.HasPrefix(line, "waypoint ") {
+			commands = append(commands, strings.TrimSpace(line))
+		}
+	}
+	if len(commands) != 3 {
+		t.Fatalf("the guide has %d commands, want 3", len(commands))
+	}
+	return commands[0], commands[1], commands[2]
+}
+
+// namespace returns a namespace with a waypoint.
+func namespace(name string) string {
+	return fmt.Sprintf(`apiVersion: v1
+kind: Namespace
+metadata: {name: %[1]s, labels: {istio.io/dataplane-mode: ambient, istio.io/use-waypoint: waypoint}}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: waypoint, namespace: %[1]s}
+spec: {gatewayClassName: istio-waypoint, listeners: [{name: mesh, port: 15008, protocol: HBONE}]}
+`, name)
+}

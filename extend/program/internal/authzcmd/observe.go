@@ -1,0 +1,58 @@
+package authzcmd
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/prometheus/common/model"
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
+)
+
+func observeCommand() *cobra.Command {
+	var server prometheusFlags
+	var namespaces []string
+	since := model.Duration(14 * 24 * time.Hour) // Prometheus keeps 15 days by default.
+	c := &cobra.Command{
+		Use:   "observe --prometheus <url> -n <namespace>",
+		Short: "List a namespace's callers from the metrics in Prometheus",
+		Long: `List the clients that called the Services and pods of a namespace, according to
+Istio's standard metrics from waypoints, ztunnels and sidecars. A client that made
+a single request is included. Metrics do not record methods or paths.
+
+The output is JSON Lines. "waypoint authz suggest" and "waypoint authz replay" read
+it like an access log.
+
+Exit codes: 0 on success, 2 on an error, if no calls were found, or if Prometheus
+warns that its result may be incomplete.`,
+		Example: "  waypoint authz observe --prometheus http://localhost:9090 -n shop --since 14d > calls.jsonl",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if len(namespaces) == 0 {
+				return errors.New("no namespace specified; use -n")
+			}
+			history, err := server.read(cmd, namespaces, since)
+			if err != nil {
+				return err
+			}
+			if err := traffic.WriteCalls(cmd.OutOrStdout(), history.Window, history.Calls); err != nil {
+				return err
+			}
+			writeWindowWarnings(cmd.ErrOrStderr(), history.Window)
+			switch {
+			case len(history.Warnings) > 0:
+				return errors.New("the list of calls may be incomplete")
+			case len(history.Calls) == 0:
+				return fmt.Errorf("no calls to namespace %s were found; check that Prometheus scrapes the waypoints and ztunnels", strings.Join(namespaces, ", "))
+			}
+			return nil
+		},
+	}
+	server.flags(c)
+	c.Flags().StringSliceVarP(&namespaces, "namespace", "n", nil, "namespace of the Services that were called (required, repeatable)")
+	c.Flags().Var(&since, "since", "how far back to read, such as 36h or 4w")
+	return c
+}
