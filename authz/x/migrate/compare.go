@@ -3,6 +3,7 @@ package migrate
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
@@ -76,7 +77,7 @@ type Difference struct {
 }
 
 // Compare returns the decisions that differ between the sidecars and the completed
-// migration.
+// migration, other than the waypoint's own access to the pods.
 func (p *Plan) Compare() ([]Difference, error) {
 	after, err := p.at(state{files: len(p.Files), bound: true, restarted: true, deleted: true})
 	if err != nil {
@@ -109,6 +110,9 @@ func (p *Plan) Compare() ([]Difference, error) {
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", name, err)
 			}
+			report.Changes = slices.DeleteFunc(report.Changes, func(c policydiff.Change) bool {
+				return target.Kind == "Workload" && c.After.Word == policydiff.Allowed && strings.TrimPrefix(c.Witness.Source, "spiffe://") == p.Identity
+			})
 			if len(report.Changes) > 0 || report.Coverage.Truncated {
 				differences = append(differences, Difference{name, tcp, report.Changes, report.Coverage.Truncated})
 			}

@@ -142,7 +142,7 @@ func (p *planner) addZtunnelPolicy(s source) {
 	switch old.GetAction() {
 	case securityv1beta1.AuthorizationPolicy_ALLOW:
 		fromWaypoint := &securityv1beta1.Rule{From: []*securityv1beta1.Rule_From{{
-			Source: &securityv1beta1.Source{Principals: []string{p.identity}},
+			Source: &securityv1beta1.Source{Principals: []string{p.Identity}},
 		}}}
 		// A rule with any HTTP condition is dropped whole, as a sidecar drops it for
 		// TCP ports. Keeping its other alternatives would open those ports.
@@ -156,7 +156,7 @@ func (p *planner) addZtunnelPolicy(s source) {
 		spec.Action, spec.Rules = securityv1beta1.AuthorizationPolicy_DENY, old.Rules
 		for _, r := range spec.Rules {
 			widenToL4(r)
-			r.When = append(r.When, &securityv1beta1.Condition{Key: "source.principal", NotValues: []string{p.identity}})
+			r.When = append(r.When, &securityv1beta1.Condition{Key: "source.principal", NotValues: []string{p.Identity}})
 		}
 	default: // AUDIT does not affect decisions.
 	}

@@ -31,6 +31,8 @@ type Plan struct {
 	// Waypoint is the name of the Gateway. The plan creates it unless the input has
 	// it.
 	Waypoint string
+	// Identity is the waypoint's, which the pods will accept.
+	Identity string
 	// Services are the names of the Services that will use the waypoint.
 	Services []string
 	// Files are the manifests to apply, in order. Empty files are omitted.
@@ -97,7 +99,6 @@ func (s source) needsHTTP() bool {
 type planner struct {
 	*Plan
 	services []*service
-	identity string          // of the waypoint
 	names    map[string]bool // of the resources in the namespace, old and new
 	files    [3]document
 }
@@ -172,7 +173,7 @@ func (p *planner) addGateway() error {
 	default:
 		account = cmp.Or(g.ServiceAccount, account)
 	}
-	p.identity = fmt.Sprintf("%s/ns/%s/sa/%s", p.before.TrustDomains()[0], p.Namespace, account)
+	p.Identity = fmt.Sprintf("%s/ns/%s/sa/%s", p.before.TrustDomains()[0], p.Namespace, account)
 	return nil
 }
 

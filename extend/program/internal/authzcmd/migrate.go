@@ -177,7 +177,7 @@ func migrationSteps(plan *migrate.Plan, directory string) (steps []migrationStep
 				kubectl("wait", "-n", namespace, "--for=condition=Programmed", "gateway/"+plan.Waypoint),
 				kubectl("rollout", "status", "-n", namespace, "deployment/"+plan.Waypoint))
 		case migrate.ZtunnelFile:
-			add("Let the pods accept connections from the waypoint.", apply)
+			add("Allow the waypoint ("+plan.Identity+") to connect to the pods.", apply)
 		case migrate.StrictFile:
 			add("Deny direct connections that could bypass an HTTP rule. This also denies callers that still have sidecars, so continue immediately.", apply)
 		}

@@ -76,7 +76,7 @@ func TestMigrateKeepsEditedFiles(t *testing.T) {
 	runMigrate(t, mesh, dir)
 	out, code := runMigrate(t, mesh, dir, "-o", "json") // Unchanged files are no obstacle.
 	var report struct{ Differences, Steps []any }
-	if err := json.Unmarshal([]byte(out), &report); err != nil || code != 1 || len(report.Differences) != 2 || len(report.Steps) != 5 {
+	if err := json.Unmarshal([]byte(out), &report); err != nil || code != 1 || len(report.Differences) != 1 || len(report.Steps) != 5 {
 		t.Fatalf("exit code %d, error %v:\n%s", code, err, out)
 	}
 	file := filepath.Join(dir, "2-ztunnel.yaml")
