@@ -217,6 +217,13 @@ func (m *Mesh) secret(name string, id *mesh.Identity) (*tlsv3.Secret, error) {
 			CertificateChain: inline(id.CertPEM), PrivateKey: inline(id.KeyPEM)}}}, nil
 	case name == "ROOTCA":
 		return trusted(m.ca.RootPEM), nil
+	case strings.HasPrefix(name, "file-cert:"):
+		chain, key, _ := strings.Cut(strings.TrimPrefix(name, "file-cert:"), "~")
+		path := func(p string) *corev3.DataSource {
+			return &corev3.DataSource{Specifier: &corev3.DataSource_Filename{Filename: p}}
+		}
+		return &tlsv3.Secret{Name: name, Type: &tlsv3.Secret_TlsCertificate{TlsCertificate: &tlsv3.TlsCertificate{
+			CertificateChain: path(chain), PrivateKey: path(key)}}}, nil
 	case isFile:
 		if file == "system" {
 			file = "/etc/ssl/certs/ca-certificates.crt"

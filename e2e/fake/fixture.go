@@ -52,6 +52,7 @@ import (
 //	403             the status
 //	pod=NAME        who answered
 //	pods=A,B        all who answered, with xN
+//	spread=N        the number of pods that responded, with xN
 //	body="TEXT"     the body; body~"TEXT" is a part of it
 //	length=N        the length of the response body in bytes
 //	name:value      a header of the answer; the application's are X-Path, X-Host …, and Saw-NAME for each header that it got
@@ -271,6 +272,8 @@ func parseExpectation(w string) (expectation, error) {
 		return expectation{}, err
 	case op == ":":
 		return expectation{key: "header " + k, value: v}, nil
+	case op == "~" && strings.Contains(k, "-"): // Only header names have a hyphen.
+		return expectation{key: "header " + k, part: true, value: v}, nil
 	case op == "~":
 		return expectation{key: k, part: true, value: v}, nil
 	case k == "closed", k == "gave-up", k == "cut":

@@ -18,6 +18,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/gorilla/websocket"
@@ -26,7 +27,7 @@ import (
 // Images are the applications that the manifests may name.
 var Images = map[string]Image{
 	"echo": echo, "greeter": greeter, "ratelimit": ratelimit, "extauthz": extauthz, "eastwest": eastwest,
-	"site": site, "processor": processor, "forwardproxy": forwardProxy,
+	"site": site, "processor": processor, "forwardproxy": forwardProxy, "frozen": frozen,
 }
 
 // echo speaks whatever is spoken to it on one port: HTTP/1.1, HTTP/2 without TLS and gRPC over it, WebSocket, HTTP over TLS, and
@@ -37,6 +38,9 @@ func echo(p *Pod, l net.Listener) {
 	protocols.SetUnencryptedHTTP2(true)
 	inner := &connListener{conns: make(chan net.Conn), closed: make(chan struct{}), addr: l.Addr()}
 	server := &http.Server{Handler: &echoHandler{pod: p, seen: map[string]int{}}, Protocols: protocols}
+	server.ConnContext = func(ctx context.Context, _ net.Conn) context.Context {
+		return context.WithValue(ctx, connUsageKey{}, new(connUsage))
+	}
 	go func() { _ = server.Serve(inner) }()
 	for {
 		c, err := l.Accept()
@@ -91,7 +95,7 @@ var appTLS = sync.OnceValue(func() *tls.Config {
 // certificates fills what manifests say of certificates: {ca} is the path of [appCA]'s file, and {client} the data of a Secret with it, and with a
 // certificate for clients and its key.
 func certificates(manifests string) string {
-	return strings.NewReplacer("{ca}", appCA(), "{client}", appClient()).Replace(manifests)
+	return strings.NewReplacer("{ca}", appCA(), "{key}", appKey(), "{client}", appClient()).Replace(manifests)
 }
 
 // appClient is the certificate of the application itself: what counts is that one is shown.
@@ -121,6 +125,39 @@ var appCA = sync.OnceValue(func() string {
 	}
 	return f.Name()
 })
+
+// appKey is a file with the private key of the certificate in [appCA]. In
+// manifests it is called {key}.
+var appKey = sync.OnceValue(func() string {
+	key, err := x509.MarshalPKCS8PrivateKey(appTLS().Certificates[0].PrivateKey)
+	if err != nil {
+		panic(err)
+	}
+	path := appCA() + ".key"
+	if err := os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}), 0o600); err != nil {
+		panic(err)
+	}
+	return path
+})
+
+// frozen is an HTTP/2 server that sends its SETTINGS and then never responds,
+// not even to a PING.
+func frozen(_ *Pod, l net.Listener) {
+	const settings, ack = "\x00\x00\x00\x04\x00\x00\x00\x00\x00", "\x00\x00\x00\x04\x01\x00\x00\x00\x00"
+	for {
+		c, err := l.Accept()
+		if err != nil {
+			return
+		}
+		go func() {
+			defer func() { _ = c.Close() }()
+			if _, err := c.Read(make([]byte, 1)); err == nil {
+				_, _ = io.WriteString(c, settings+ack)
+				_, _ = io.Copy(io.Discard, c)
+			}
+		}()
+	}
+}
 
 type bufferedConn struct {
 	net.Conn
@@ -174,6 +211,12 @@ type echoHandler struct {
 	seen map[string]int // by name, in this pod
 }
 
+// connUsage counts the requests of one connection. A response reports the counts
+// in X-Conn-Requests and X-Conn-Active.
+type connUsage struct{ requests, active atomic.Int32 }
+
+type connUsageKey struct{}
+
 // attempts of one request may reach different pods.
 var attempts = struct {
 	mu   sync.Mutex
@@ -188,6 +231,11 @@ func (h *echoHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	head := w.Header()
 	for k, v := range r.Header {
 		head["Saw-"+k] = v
+	}
+	if usage, ok := r.Context().Value(connUsageKey{}).(*connUsage); ok {
+		head.Set("X-Conn-Requests", fmt.Sprint(usage.requests.Add(1)))
+		head.Set("X-Conn-Active", fmt.Sprint(usage.active.Add(1)))
+		defer usage.active.Add(-1)
 	}
 	id := r.Header.Get("X-Request-Id")
 	attempts.mu.Lock()

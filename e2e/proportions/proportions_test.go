@@ -42,6 +42,7 @@ var slowStartCases = []struct {
 }
 
 func TestHTTP(t *testing.T) {
+	t.Parallel()
 	servers := map[string]*backends{}
 	var editing sync.Mutex // The proxies are configured concurrently.
 	lab := beside.Start(t, beside.Options{
@@ -213,6 +214,7 @@ func checkEventually(t *testing.T, s *beside.Side, percentage float64, count fun
 
 // TestTCP covers the weights of a TCPRoute and of the endpoints behind it.
 func TestTCP(t *testing.T) {
+	t.Parallel()
 	lab := beside.Start(t, beside.Options{
 		Port:  mesh.TCP,
 		Serve: func(*beside.Side, *beside.Conn) {},

@@ -1,0 +1,56 @@
+package waypoint_test
+
+import (
+	"io"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+)
+
+// A client sees the connection manager's HTTP/2 options in the first frames.
+func TestHTTP2OptionsAreAdvertised(t *testing.T) {
+	const streams, streamWindow, connectionWindow = 7, 70_000, 300_000
+	m := sampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
+		h.Http2ProtocolOptions = &corev3.Http2ProtocolOptions{
+			MaxConcurrentStreams:        wrapperspb.UInt32(streams),
+			InitialStreamWindowSize:     wrapperspb.UInt32(streamWindow),
+			InitialConnectionWindowSize: wrapperspb.UInt32(connectionWindow),
+		}
+	}))
+	m.hbonePod(podV1, httpApp(hello("v1")))
+	m.endpoints(httpCluster, podV1+":5000")
+	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
+	tunnel, err := m.client("sleep").tunnel(httpVIP)
+	must(t, err)
+	_, err = io.WriteString(tunnel, http2.ClientPreface)
+	must(t, err)
+	framer := http2.NewFramer(tunnel, tunnel)
+	must(t, framer.WriteSettings())
+	must(t, framer.WritePing(false, [8]byte{}))
+
+	got := map[http2.SettingID]uint32{}
+	window := uint32(65535) // The initial connection window of HTTP/2.
+	for done := false; !done; {
+		frame, err := framer.ReadFrame()
+		must(t, err)
+		switch f := frame.(type) {
+		case *http2.SettingsFrame:
+			must(t, f.ForeachSetting(func(s http2.Setting) error { got[s.ID] = s.Val; return nil }))
+		case *http2.WindowUpdateFrame:
+			window += f.Increment
+		case *http2.PingFrame:
+			done = f.IsAck()
+		}
+	}
+	if got[http2.SettingMaxConcurrentStreams] != streams || got[http2.SettingInitialWindowSize] != streamWindow ||
+		window != connectionWindow {
+		t.Errorf("got the settings %v and a connection window of %d", got, window)
+	}
+}
