@@ -58,6 +58,7 @@ func (t Target) cluster(name string) *program.Cluster {
 	c := &program.Cluster{
 		Name: name, Protocol: program.UpstreamHTTP2, LB: program.LB{Policy: program.RoundRobin},
 		Limits: program.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited},
+		Warm:   true, // It expects no endpoints from istiod.
 	}
 	host := program.DNSName{Host: t.Host, Port: t.Port, Template: program.Endpoint{Weight: 1}}
 	if a, err := netip.ParseAddr(t.Host); err == nil {
