@@ -2,6 +2,7 @@ package grpcjson
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -108,12 +109,16 @@ func (e *encoder) convert(d protoreflect.MessageDescriptor, text []byte, cost in
 			return err
 		}
 		e.out, err = proto.MarshalOptions{Deterministic: true, AllowPartial: true}.MarshalAppend(e.out, m)
-		if !e.memory.Grow(cap(e.out) - e.reserved) {
-			return filter.ErrNoMemory
-		}
-		e.reserved = cap(e.out)
-		return err
+		return cmp.Or(err, e.reserveOutput())
 	})
+}
+
+func (e *encoder) reserveOutput() error {
+	if !e.memory.Grow(cap(e.out) - e.reserved) {
+		return filter.ErrNoMemory
+	}
+	e.reserved = cap(e.out)
+	return nil
 }
 
 // convertField encodes the value of f in one step.
@@ -245,7 +250,13 @@ func (e *encoder) batches(f protoreflect.FieldDescriptor, items iter.Seq[[]byte]
 			}
 		}
 		var err error
+		flat := false
+		if len(batch) == 1 && len(item) <= e.partSize { // Items must stay in order.
+			e.out, flat = appendFlat(e.out, f, item)
+		}
 		switch {
+		case flat:
+			err = e.reserveOutput()
 		case len(item) <= e.partSize:
 			batch = append(append(batch, item...), ',')
 		case f.IsMap():

@@ -10,6 +10,7 @@
 //	bind.go      what path and query say of its message
 //	json.go      messages from JSON, and as JSON
 //	encode.go    large JSON values, converted in parts
+//	direct.go    a fast path for the items of large lists
 //	decode.go    large messages, converted in parts
 //	split.go     iterators over JSON text and protobuf fields
 //	list.go      the messages of a client that sends many

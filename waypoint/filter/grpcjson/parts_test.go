@@ -89,6 +89,9 @@ func (g generator) value(depth int) string {
 }
 
 func (g generator) tree(depth int) string {
+	if g.IntN(4) == 0 {
+		return fmt.Sprintf(`{"id":%d,"longText":"é%d"}`, g.IntN(600)-300, g.IntN(9))
+	}
 	numbers := func(int) string { return fmt.Sprintf("%d,%d,-1", g.Int32()>>g.IntN(31), g.Int32()) }
 	members := []string{
 		fmt.Sprintf(`"id": %d`, g.IntN(3)), `"longText": ` + g.text(), `"unknown": ` + g.value(2), `"extra": ` + g.value(3),
