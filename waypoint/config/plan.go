@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/filter/withmatcher"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 
@@ -91,24 +90,12 @@ func newPlanEntry(f any, e extension, packed *anypb.Any) planEntry {
 	}
 	h := sha256.New()
 	hashBytes(h, []byte(e.Type))
-	switch v, versioned := f.(filter.Versioned); {
-	case versioned:
-		hashBytes(h, []byte(v.Version()))
-	case entry.role == passive || e.Message == nil:
+	if entry.role == passive || e.Message == nil {
 		// Policies can be large. If only their serialization changes, they are
 		// evaluated again, which is harmless.
 		hashBytes(h, packed.GetValue())
-	default:
+	} else {
 		hashMessage(h, e.Message)
-	}
-	if wrapper, ok := f.(*withmatcher.Filter); ok {
-		// The wrapper is a guard, even around a policy. Its message includes the
-		// matcher, but not the code that a wrapped plugin runs.
-		for _, inner := range wrapper.Filters() {
-			if v, ok := inner.(filter.Versioned); ok {
-				hashBytes(h, []byte(v.Version()))
-			}
-		}
 	}
 	copy(entry.key[:], h.Sum(nil))
 	return entry

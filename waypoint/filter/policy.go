@@ -18,15 +18,6 @@ type Policy interface {
 	MarksRequests() bool
 }
 
-// A Versioned filter does not always run the configuration that it was compiled
-// from. For example, a Wasm filter can keep running its previous module while
-// the next one is downloaded.
-type Versioned interface {
-	// Version identifies the code and configuration that the filter runs.
-	// In-flight requests are drained when it changes.
-	Version() string
-}
-
 // Passive wraps a filter whose type usually makes it a guard, but that only limits
 // or observes traffic. Changing it does not drain in-flight requests. The wrapped
 // filter sees only request headers.
