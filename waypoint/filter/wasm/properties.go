@@ -60,6 +60,7 @@ func (in *instance) property(path []string) ([]byte, bool) {
 	if r == nil || in.p.h.CEL == nil {
 		return nil, false
 	}
+	wantsCluster := slices.Equal(path, []string{"xds", "cluster_name"})
 	switch path[0] {
 	case "connection_id":
 		return in.p.h.CEL.Raw(r, "connection", "id")
@@ -69,7 +70,7 @@ func (in *instance) property(path []string) ([]byte, bool) {
 	case "xds":
 		if s.here && !s.logging && s.sides[response].head == nil {
 			// Routing fills in the record, except for the cluster.
-			if _, cluster := s.x.Route(); cluster != "" && slices.Equal(path[1:], []string{"cluster_name"}) {
+			if _, cluster := s.x.Route(); cluster != "" && wantsCluster {
 				return []byte(cluster), true
 			}
 		}
