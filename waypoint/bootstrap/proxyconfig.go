@@ -155,7 +155,7 @@ var proxyConfigFate = map[string]struct {
 	"sds":                                 {why: "no longer used by Istio"},
 	"gateway_topology":                    {why: "passed to istiod in PROXY_CONFIG; the waypoint does not apply it directly"},
 	"tracing":                             {why: "istiod applies the sampling rate and custom tags, but a collector set here is ignored; declare it as an extensionProvider and enable it with a Telemetry resource", loud: true},
-	"drain_duration":                      {why: "in-flight requests always have 45 seconds to complete after a configuration change", loud: true},
+	"drain_duration":                      {},
 	"zipkin_address":                      {why: "not supported; declare the collector as an extensionProvider and enable it with a Telemetry resource", loud: true},
 	"statsd_udp_address":                  {why: "not supported; metrics are only exposed for Prometheus", loud: true},
 	"envoy_metrics_service_address":       {why: "not supported; metrics are only exposed for Prometheus", loud: true},
