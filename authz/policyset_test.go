@@ -120,7 +120,7 @@ func TestClausesThatAreRefused(t *testing.T) {
 		want   string
 	}{
 		{foreignClause{}, "unknown clause authz.foreignClause"},
-		{&Header{Name: "X-A", Test: HeaderInRange + 1}, `header "X-A": empty name or unknown test`},
+		{&Header{Name: "X-A", Test: HeaderInRange + 1}, `header "X-A": the name is empty or the match type is unknown`},
 		{&IP{DestinationIP + 1, netip.MustParsePrefix("10.0.0.0/8")}, "invalid address range"},
 		{&AddressText{Of: DestinationIP + 1}, text},
 		{&AddressText{Of: SourceIP, Port: true}, text},

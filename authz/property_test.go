@@ -357,15 +357,15 @@ func TestCompileCopies(t *testing.T) {
 func TestCompileErrors(t *testing.T) {
 	ok := []Clause{Always{}}
 	for name, policies := range map[string][]Policy{
-		`duplicate policy name "p"`:                                        {{"p", ok, ok}, {"p", ok, ok}},
-		`policy "p": permissions: nil clause`:                              {{"p", []Clause{nil}, ok}},
-		`policy "p": principals: nil clause`:                               {{"p", ok, []Clause{And{&Not{nil}}}}},
-		`policy "p": permissions: header "": empty name or unknown test`:   {{"p", []Clause{&Header{}}, ok}},
-		`policy "p": permissions: invalid address range`:                   {{"p", []Clause{&IP{}}, ok}},
-		`policy "p": permissions: empty path template`:                     {{"p", []Clause{&URITemplate{}}, ok}},
-		`policy "p": permissions: filter state "k": invalid address range`: {{"p", []Clause{&FilterStateIP{Key: "k", Ranges: make([]netip.Prefix, 1)}}, ok}},
-		`policy "p": permissions: metadata "f": path must not be empty`:    {{"p", []Clause{&MetadataIs{Filter: "f"}}, ok}},
-		`policy "p": permissions: metadata: value test is nil`:             {{"p", []Clause{&MetadataIs{Filter: "f", Path: []string{"a"}}}, ok}},
+		`duplicate policy name "p"`:           {{"p", ok, ok}, {"p", ok, ok}},
+		`policy "p": permissions: nil clause`: {{"p", []Clause{nil}, ok}},
+		`policy "p": principals: nil clause`:  {{"p", ok, []Clause{And{&Not{nil}}}}},
+		`policy "p": permissions: header "": the name is empty or the match type is unknown`: {{"p", []Clause{&Header{}}, ok}},
+		`policy "p": permissions: invalid address range`:                                     {{"p", []Clause{&IP{}}, ok}},
+		`policy "p": permissions: empty path template`:                                       {{"p", []Clause{&URITemplate{}}, ok}},
+		`policy "p": permissions: filter state "k": invalid address range`:                   {{"p", []Clause{&FilterStateIP{Key: "k", Ranges: make([]netip.Prefix, 1)}}, ok}},
+		`policy "p": permissions: metadata "f": path must not be empty`:                      {{"p", []Clause{&MetadataIs{Filter: "f"}}, ok}},
+		`policy "p": permissions: metadata: value test is nil`:                               {{"p", []Clause{&MetadataIs{Filter: "f", Path: []string{"a"}}}, ok}},
 	} {
 		if s, err := Compile(Allow, policies); err == nil || err.Error() != name || s != nil {
 			t.Errorf("%v, want %s", err, name)

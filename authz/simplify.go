@@ -88,7 +88,7 @@ func simplifyLeaf(c Clause) (Clause, error) {
 			h.anyCase = h.Pattern.anyCase()
 		}
 		if h.Name == "" || h.Test > HeaderInRange {
-			return nil, fmt.Errorf("header %q: empty name or unknown test", c.Name)
+			return nil, fmt.Errorf("header %q: the name is empty or the match type is unknown", c.Name)
 		}
 		return &h, nil
 	case *Path:

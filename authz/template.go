@@ -185,7 +185,7 @@ func takeLiteral(s string) (segment []string, rest string, err error) {
 		return nil, "", fmt.Errorf("%q is not allowed in a literal", s[n:n+1])
 	}
 	if s[0] == '*' { // after a wildcard; Envoy takes it, and means the character
-		return nil, "", errors.New("a literal must not start with *")
+		return nil, "", errors.New("literal text in a path template must not start with *")
 	}
 	return []string{s[:n]}, s[n:], nil
 }

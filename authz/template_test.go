@@ -68,7 +68,7 @@ func TestTemplateErrorsSayWhy(t *testing.T) {
 		"/a bc":                    `" " is not allowed in a literal`,
 		"/*a?b":                    `"?" is not allowed in a literal`,
 		"/{a=b|c}":                 `"|" is not allowed in a literal`,
-		"/***":                     `a literal must not start with *`,
+		"/***":                     `literal text in a path template must not start with *`,
 		"/*a/b":                    `only literal text may follow "a"`,
 		"/**/*":                    "** must be the last wildcard",
 		"/{a":                      `missing closing }`,

@@ -24,13 +24,13 @@ func (s *Server) figures() []figures.Figure {
 	x, tcp, t, out := &s.exchange.Stats, &s.tcp.Stats, s.tunnels, s.outputs
 	return []figures.Figure{
 		{Name: "config_fields", Labels: []string{"class"}, Values: s.fieldsByClass, Type: gauge, Help: "xDS fields set in the active configuration, by support class."},
-		figures.Gauge("config_refusals", func() int { return len(s.Report().Refusals) }, "Parts of the active configuration that fail closed; see /census."),
+		figures.Gauge("config_refusals", func() int { return len(s.Report().Refusals) }, "Filter chains, routes and other resources that reject traffic because their configuration is unsupported; see /census."),
 		{Name: "config_behind", Labels: []string{"serves"}, Values: s.behind, Type: gauge,
-			Help: "Parts of the configuration whose latest version is invalid or unsupported. The serves label is last_good if the previous version is still active, or nobody if the part fails closed."},
+			Help: "Resources whose latest configuration is invalid or unsupported. The serves label is last_good if the previous version is still active, or nobody if the resource fails closed."},
 		{Name: "config_behind_seconds", Labels: []string{"part", "serves"}, Values: s.behindFor, Type: gauge,
-			Help: "Seconds since a part of the configuration became invalid or unsupported. Only the 100 oldest parts are exported."},
+			Help: "Seconds since a resource's configuration became invalid or unsupported. Only the 100 oldest are exported."},
 		{Name: "problems", Labels: []string{"problem"}, Values: s.problemsByKind, Type: gauge,
-			Help: "Current problems of the waypoint, by kind. The value is the number of affected configuration parts, or 1 if the whole waypoint is affected. See /top for details."},
+			Help: "Current problems of the waypoint, by kind. The value is the number of affected resources, or 1 if the whole waypoint is affected. See /top for details."},
 		figures.Counter("config_compiles_total", s.updates.Compiles.Load, "Configuration compilations."),
 		figures.Gauge("config_compile_seconds", func() float64 { return time.Duration(s.updates.CompileTime.Load()).Seconds() }, "Duration of the last configuration compilation."),
 		{Name: "config_age_seconds", Type: gauge, Help: "Seconds since the active configuration was applied.", Values: func(show figures.Show) {
@@ -86,7 +86,7 @@ func (s *Server) figures() []figures.Figure {
 		figures.Counter("access_log_entries_dropped_total", func() uint64 { return out.services.Counts().Dropped }, "Access log entries dropped because the queue for a log service was full."),
 		figures.Counter("access_log_entries_failed_total", func() uint64 { return out.services.Counts().Failed }, "Access log entries that could not be delivered to a log service."),
 		figures.Counter("access_log_entries_rejected_total", func() uint64 { return out.services.Counts().Rejected },
-			"Failed access log entries that a collector rejected while accepting the rest of their batch."),
+			"Access log entries that a collector rejected although it accepted the rest of their batch."),
 		figures.Counter("spans_sent_total", func() uint64 { return out.tracing.Counts().Sent }, "Spans accepted by a collector."),
 		figures.Counter("spans_dropped_total", func() uint64 { return out.tracing.Counts().Dropped }, "Spans dropped because the queue was full."),
 		figures.Counter("spans_failed_total", func() uint64 { return out.tracing.Counts().Failed }, "Spans that could not be delivered to a collector."),

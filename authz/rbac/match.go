@@ -156,7 +156,7 @@ func metadata(m *matcherv3.MetadataMatcher, from authz.MetadataSource) (authz.Cl
 	for i, segment := range m.GetPath() {
 		key, ok := segment.GetSegment().(*matcherv3.MetadataMatcher_PathSegment_Key)
 		if !ok {
-			return nil, at(fmt.Sprintf("path[%d]", i), errors.New("the path segment must be a key"))
+			return nil, at(fmt.Sprintf("path[%d]", i), errors.New("each metadata path segment must have a key"))
 		}
 		c.Path = append(c.Path, key.Key)
 	}

@@ -59,7 +59,7 @@ func (t *tree) input(ext *corev3.TypedExtensionConfig) (*input, error) {
 			return nil, err
 		}
 		if key.GetField() != "" {
-			return nil, notSupported("field", "filter state values are plain strings")
+			return nil, notSupported("field", "filter state can only be matched as a plain string")
 		}
 		return ofText(func(p authz.Pattern) authz.Clause { return &authz.FilterStateIs{Key: key.GetKey(), Pattern: p} }), nil
 	case is(&networkv3.DestinationIPInput{}):
@@ -157,7 +157,7 @@ func dynamicMetadata(m *networkv3.DynamicMetadataInput, err error) (*input, erro
 	for i, segment := range m.GetPath() {
 		key, ok := segment.GetSegment().(*networkv3.DynamicMetadataInput_PathSegment_Key)
 		if !ok {
-			return nil, at(fmt.Sprintf("path[%d]", i), errors.New("the path segment must be a key"))
+			return nil, at(fmt.Sprintf("path[%d]", i), errors.New("each metadata path segment must have a key"))
 		}
 		path = append(path, key.Key)
 	}

@@ -120,7 +120,7 @@ func TestTwoWeeksOfHistory(t *testing.T) {
 		"No policy applies to Service/shop/idle.")
 	payments := ready + " --for ServiceEntry/shop/payments"
 	w.expect(payments, 0)
-	w.expect(strings.Replace(payments, "7d", "10d", 1), 2, "CANNOT TELL", "Prometheus has no metrics from the waypoint from")
+	w.expect(strings.Replace(payments, "7d", "10d", 1), 2, "CANNOT TELL", "Prometheus has no metrics for the waypoint from")
 	w.write("jobs/jobs.yaml", cronJob("report", "0 3 1 * *")+cronJob("nightly", "@daily")+cronJob("front", "@yearly"))
 	w.expect(payments+" -f jobs/", 2, "CronJob web/report")
 	w.expect(payments+" -f jobs/ --ignore-cronjob web/report", 0)

@@ -70,7 +70,7 @@ test could not be completed.`,
 		"the waypoint)")
 	p.StringArrayVar(&f.Paths, "path", nil, "path that may be sent to applications; a trailing * matches a prefix "+
 		"(repeatable)")
-	p.StringSliceVar(&f.Probes, "probe", nil, "Services that may receive any request, as Service/NAMESPACE/NAME")
+	p.StringSliceVar(&f.Probes, "probe", nil, "Services that are safe to receive every test request, as Service/NAMESPACE/NAME")
 	p.BoolVar(&f.Everything, "send-all", false, "permit any request; those that the policies allow will reach your "+
 		"applications")
 	p.BoolVar(&f.dryRun, "dry-run", false, "list the requests without sending them")

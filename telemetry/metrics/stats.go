@@ -118,7 +118,7 @@ func (s *Stats) CounterFunc(f func() uint64, template string, values ...string) 
 func (s *Stats) function(f func() uint64, rises bool, template string, values []string) {
 	st := s.get(template, values, func(st *stat) { st.rises = rises; st.fn.Store(&f) })
 	if st.fn.Swap(&f) == nil || st.rises != rises {
-		panic(fmt.Sprintf("metrics: stat %q is not a function of that kind", template))
+		panic(fmt.Sprintf("metrics: stat %q is already registered with another type", template))
 	}
 }
 

@@ -68,7 +68,7 @@ func (c *census) write(w http.ResponseWriter) {
 	for _, f := range c.Fields {
 		line("  %s\t%d\t%s\t%s\t%s\t%s", f.Class, f.Count, f.Path, f.Why, f.Resource, f.Example)
 	}
-	line("\nparts still using their last valid version: %d", len(c.Behind))
+	line("\nresources still using their last valid version: %d", len(c.Behind))
 	for _, b := range c.Behind {
 		line("  %s\t%s", b.Resource, b.Reason)
 	}

@@ -222,7 +222,7 @@ func onlyEndpoint(cla *endpointv3.ClusterLoadAssignment) (*endpointv3.LbEndpoint
 		all = append(all, loc.GetLbEndpoints()...)
 	}
 	if len(all) != 1 {
-		return nil, fmt.Errorf("found %d endpoints, but a cluster behind an internal listener that forwards to a tunnel must have exactly one", len(all))
+		return nil, fmt.Errorf("found %d endpoints, but a cluster that an internal listener tunnels to must have exactly one; check any EnvoyFilter that patches it", len(all))
 	}
 	return all[0], nil
 }

@@ -178,10 +178,10 @@ func (c *listenerCompiler) socket(l *listenerv3.Listener) {
 		out.Addresses = append(out.Addresses, ap)
 	}
 	for _, f := range l.GetListenerFilters() {
-		errs = append(errs, fmt.Errorf("listener_filters %q: not supported on a listener with a socket", f.GetName()))
+		errs = append(errs, fmt.Errorf("listener_filters %q: only supported on an internal listener", f.GetName()))
 	}
 	if l.GetFilterChainMatcher() != nil {
-		errs = append(errs, errors.New("filter_chain_matcher: not supported on a listener with a socket"))
+		errs = append(errs, errors.New("filter_chain_matcher: only supported on an internal listener"))
 	}
 	if l.GetUseOriginalDst().GetValue() {
 		errs = append(errs, errors.New("use_original_dst: not supported"))
@@ -192,7 +192,7 @@ func (c *listenerCompiler) socket(l *listenerv3.Listener) {
 	case len(chains) == 1 && (chains[0].isDefault || !chains[0].matched):
 		out.Chain, out.TLS = chains[0].out, chains[0].tls
 	default:
-		errs = append(errs, fmt.Errorf("filter_chains: found %d chains with filter_chain_match, but a listener with a socket supports only a single catch-all chain", len(chains)))
+		errs = append(errs, fmt.Errorf("filter_chains: found %d chains with filter_chain_match, but a listener on a TCP port supports only a single catch-all chain", len(chains)))
 	}
 	c.out.socket, c.out.findings = out, []*tally{c.census.take(c.decoder, l)}
 	out.Refused = errors.Join(append(errs, refusedBy(c.out.findings...))...)

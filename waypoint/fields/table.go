@@ -191,7 +191,7 @@ func (t *Table) enter(r *Rule) error {
 	}
 	all := t.Rules[path]
 	if all == nil {
-		return fmt.Errorf("%s: the line without a value must be first", path)
+		return fmt.Errorf("%s: a field's default line must come before its lines for specific values", path)
 	}
 	if all.Values == nil {
 		all.Values = map[string]*Rule{}

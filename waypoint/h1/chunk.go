@@ -78,7 +78,7 @@ func (d *chunks) step(c byte) error {
 		if c == '\r' {
 			d.state = atSizeLF
 		} else if c < ' ' && c != '\t' || c == 0x7f {
-			return bad("a control character in a chunk extension")
+			return bad("control character in a chunk extension")
 		}
 	case atSizeLF:
 		return d.endLine(c)

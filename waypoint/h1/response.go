@@ -67,7 +67,7 @@ func statusLine(b []byte) (status int, v message.Version, err error) {
 		return 0, 0, bad("the status is not between 100 and 599")
 	}
 	if !header.ValidValue(t[3:]) {
-		return 0, 0, malformed(http.StatusBadRequest, detailInvalidCharacters, "a control character in the reason phrase")
+		return 0, 0, malformed(http.StatusBadRequest, detailInvalidCharacters, "control character in the reason phrase")
 	}
 	return status, v, nil
 }

@@ -30,7 +30,7 @@ const ofTLS = "envoy.extensions.transport_sockets.tls."
 
 func refusedIn(m protoreflect.Message, prefix string) (errs []error) {
 	if len(m.GetUnknown()) > 0 {
-		errs = append(errs, fieldErrorf(prefix+"(unknown fields)", "fields of a newer API version are set"))
+		errs = append(errs, fieldErrorf(prefix+"(unknown fields)", "the resource sets fields that this gowaypoint version does not know"))
 	}
 	for fd, v := range m.Range {
 		switch path, rule := prefix+string(fd.Name()), fields.Load().Of(fd); {

@@ -38,7 +38,7 @@ func (s *Store) ServerTLS(ctx *tlsv3.DownstreamTlsContext) (*ServerContext, erro
 	case len(c.certs) == 0:
 		return nil, fieldErrorf(commonPath+".tls_certificate_sds_secret_configs", "a server needs a certificate")
 	case !ctx.GetRequireClientCertificate().GetValue():
-		return nil, fieldErrorf("require_client_certificate", "must be true, because the client's identity is used")
+		return nil, fieldErrorf("require_client_certificate", "must be true, because policies need the client's identity")
 	case c.validation == nil:
 		return nil, fieldErrorf("require_client_certificate", "requires a validation context with trusted_ca, because an unverified certificate does not prove an identity")
 	case !slices.Contains(c.alpn, protocol):

@@ -23,7 +23,7 @@ func Rules() []Rule {
 		{"shadowed-rule", Warning, "a rule is redundant because another rule with the same action matches all of its " +
 			"requests"},
 		{"deny-covers-allow", Warning, "a DENY rule denies every request that an ALLOW rule allows"},
-		{"perhaps-shadowed", Info, "a rule may be redundant: no generated request depends on it"},
+		{"perhaps-shadowed", Info, "a rule may be redundant: removing it changed no decision in a search"},
 
 		{"principal-form", Error, "a principal does not have the form TRUST-DOMAIN/ns/NAMESPACE/sa/ACCOUNT"},
 		{"name-form", Error, "a namespace or service account name is invalid"},

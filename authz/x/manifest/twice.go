@@ -110,8 +110,7 @@ func (r *reader) placeServices() {
 			same := reflect.DeepEqual(m.Services[other.index], s.Service) && maps.Equal(other.targetPorts, s.targetPorts) && other.labels[labelIngress] == s.labels[labelIngress]
 			if !same && !told[s.Object] {
 				told[s.Object] = true
-				r.set.Twice = append(r.set.Twice, Twice{s.Object, other.at, s.at, "the first is used, and requests " +
-					"to it cannot be evaluated"})
+				r.set.Twice = append(r.set.Twice, Twice{s.Object, other.at, s.at, "requests to this Service cannot be evaluated"})
 			}
 			continue
 		}

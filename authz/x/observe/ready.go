@@ -201,7 +201,7 @@ func (c *Check) checkGaps(s *subject, h *History, enforcers []way.Proxy) (firstS
 		case !slices.Contains(scraped[name], true):
 			s.add("gap", "Prometheus has no metrics from %s", name)
 		case len(gaps) == 1:
-			s.add("gap", "Prometheus has no metrics from %s from %s", name, gaps[0])
+			s.add("gap", "Prometheus has no metrics for %s from %s", name, gaps[0])
 		case len(gaps) > 1:
 			s.add("gap", "Prometheus has no metrics from %s for %d periods, most recently from %s", name, len(gaps), gaps[len(gaps)-1])
 		}
@@ -264,7 +264,7 @@ func (c *Check) checkCronJobs(s *subject, jobs []manifest.CronJob) {
 	for _, job := range jobs {
 		call := traffic.Call{Edge: traffic.Edge{Source: policies.Set.Principal(job.Namespace, job.ServiceAccount)}, Count: 1}
 		if answer, err := policies.Decide(call.Entry()); err != nil || answer.Verdict != traffic.Allowed {
-			s.add("cronjob", "CronJob %s/%s (%q) can pause for longer than %s and may be denied; if it does not call this Service, pass --ignore-cronjob %[1]s/%[2]s",
+			s.add("cronjob", "CronJob %s/%s (%q) runs less often than every %s and may be denied; if it does not call this Service, pass --ignore-cronjob %[1]s/%[2]s",
 				job.Namespace, job.Name, job.Schedule, model.Duration(c.StableFor))
 		}
 	}

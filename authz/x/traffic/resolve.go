@@ -65,5 +65,4 @@ func (e *Entry) IsFrom(principal string) bool {
 func (e *Entry) weight() int { return max(e.Count, 1) }
 
 // IdentifiedNote warns that [Entry.Identify] was used.
-const IdentifiedNote = "client identities were derived from the addresses of Pods in the input, which is wrong if an address " +
-	"belonged to another pod when the request was logged"
+const IdentifiedNote = "clients were identified by the IP addresses of Pods in the input; a reused address can result in the wrong identity"

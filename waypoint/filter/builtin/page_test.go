@@ -92,7 +92,7 @@ func filterTables() string {
 // than their name suggests.
 var networkNotes = map[string]string{
 	"mongo_proxy": "Traffic is forwarded unchanged. MongoDB commands are not counted, logged or delayed.",
-	"wasm":        "TCP plugins do not run. The plugin's failure policy decides whether connections are allowed.",
+	"wasm":        "Only the failure policy is supported. TCP plugins do not run, so connections are rejected unless the policy is FAIL_OPEN.",
 }
 
 // filterName returns the short name of a filter, which is the last element of

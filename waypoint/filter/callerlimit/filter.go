@@ -185,7 +185,7 @@ func (l *limiter) take(charges []charge) (longest *charge) {
 
 // describe names the limit and the caller for the log and the admin UI.
 func (l *limiter) describe(limit *limit, r *extend.Request) string {
-	return fmt.Sprintf("%s exceeded %s (%s) of WasmPlugin %s", limit.per.caller(r), limit.name, limit.summary, l.plugin)
+	return fmt.Sprintf("%s exceeded the rate limit %s (%s) of WasmPlugin %s", limit.per.caller(r), limit.name, limit.summary, l.plugin)
 }
 
 func (l *limiter) logDryRun(limit *limit, r *extend.Request, service string) {

@@ -143,10 +143,10 @@ func TestLimits(t *testing.T) {
 func TestRejection(t *testing.T) {
 	const client = "spiffe://cluster.local/ns/web/sa/front"
 	for config, want := range map[string]string{
-		`{rate: 1/h}`: client + " exceeded limits[0] (1/h) of WasmPlugin shop.limits",
+		`{rate: 1/h}`: client + " exceeded the rate limit limits[0] (1/h) of WasmPlugin shop.limits",
 		`{name: users, rate: 1/h, per: "header:x-user"}`: client +
-			` with header x-user "ann" exceeded users (1/h per header x-user) of WasmPlugin shop.limits`,
-		`{rate: 1/h, per: "header:x-api-key"}`: client + " exceeded limits[0] (1/h per header x-api-key) of WasmPlugin shop.limits",
+			` with header x-user "ann" exceeded the rate limit users (1/h per header x-user) of WasmPlugin shop.limits`,
+		`{rate: 1/h, per: "header:x-api-key"}`: client + " exceeded the rate limit limits[0] (1/h per header x-api-key) of WasmPlugin shop.limits",
 	} {
 		f, x := mustCompile(t, newRegistry(), "limits: ["+config+"]"), newRequest("user=ann")
 		f.Request(x)

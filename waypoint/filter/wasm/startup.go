@@ -84,7 +84,7 @@ func (h *host) keepStarting(s *startup, create func(*startup) (filter.HTTP, erro
 
 // attempt publishes the result of create, and reports whether to try again.
 func (h *host) attempt(s *startup, create func(*startup) (filter.HTTP, error)) (again bool) {
-	got := &outcome{err: errors.New("the plugin ended its goroutine while starting")}
+	got := &outcome{err: errors.New("the plugin exited during startup")}
 	defer func() {
 		if v := recover(); v != nil {
 			got.err = fmt.Errorf("the plugin panicked while starting: %v", v)

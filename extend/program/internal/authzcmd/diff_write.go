@@ -38,7 +38,7 @@ func (r *diffRun) write(w io.Writer, found []*difference) {
 		if edits[what] {
 			fmt.Fprintln(w, what)
 		} else {
-			fmt.Fprintf(w, "%s, but no decision changes were found for it\n", what)
+			fmt.Fprintf(w, "%s, but no request was found that it allows or denies differently\n", what)
 		}
 	}
 	notCompared := r.notCompared(found)

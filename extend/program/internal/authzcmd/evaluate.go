@@ -185,7 +185,7 @@ func (q *question) authenticate(out *result) (refused bool, err error) {
 	if q.token == "" {
 		if name := token.Unread(&q.Query); name != "" {
 			out.Notes = append(out.Notes, fmt.Sprintf("the header %s contains a token, but no RequestAuthentication "+
-				"in the input reads it from there, so policies see no claims (use --jwt to supply them)", name))
+				"in the input reads that header, so policies see no claims (use --jwt to supply them)", name))
 		}
 		why := token.Missing(&q.Query, rules)
 		if why != "" {

@@ -32,8 +32,7 @@ func (in *input) flags(c *cobra.Command) {
 	f.StringArrayVarP(&in.files, "filename", "f", nil, `manifest file or directory, or "-" for standard input (repeatable)`)
 	f.StringArrayVar(&in.exclude, "exclude", nil, "path, name or glob pattern of files and directories to skip, such "+
 		"as testdata or '*-staging.yaml' (repeatable)")
-	f.StringVar(&in.variant, "variant", "", "directory or file to use when the input has several variants of the "+
-		"same resources, such as overlays/prod")
+	f.StringVar(&in.variant, "variant", "", "overlay or file to use when the input defines the same resources more than once, such as overlays/prod")
 	f.StringVarP(&in.namespace, "namespace", "n", "default", "namespace for resources that do not specify one")
 	f.BoolVarP(&in.verbose, "verbose", "v", false, "also list the files and resources that were ignored")
 }

@@ -69,7 +69,7 @@ func unsupportedFunctions() [4]unsupported {
 			"scripts cannot access files",
 		},
 		{"io.popen os.execute os.exit package.loadlib", "scripts cannot control processes or load C code"},
-		{"string.dump", "the interpreter has no bytecode format"},
+		{"string.dump", "gowaypoint's Lua interpreter does not produce bytecode"},
 		{
 			"debug.debug debug.getlocal debug.setlocal debug.getupvalue debug.setupvalue debug.getregistry",
 			"scripts cannot inspect the interpreter",
