@@ -171,7 +171,7 @@ func TestCountersAndDryRunLog(t *testing.T) {
 	if got := maps.Collect(r.Exceeded); !maps.Equal(got, want) {
 		t.Errorf("got the counters %v, want %v", got, want)
 	}
-	if all := r.events.All(); len(all) != 1 || all[0].Count != 2 || !strings.Contains(fmt.Sprint(all[0].Event), "sa/front exceeded trial") {
+	if all := r.events.All(); len(all) != 1 || all[0].Count != 2 || !strings.Contains(fmt.Sprint(all[0].Event), "sa/front exceeded the rate limit trial") {
 		t.Errorf("got the events %+v", all)
 	}
 	runtime.KeepAlive(f)
