@@ -36,8 +36,9 @@ type Verdict struct {
 	Custom *Decision `json:"custom,omitempty"`
 	// Audit is the match of an enforced AUDIT (LOG) stage; nil when none matched.
 	Audit *Decision `json:"audit,omitempty"`
-	// DryRunDeny and DryRunAllow are what dry-run policies would have decided; nil when there are none. A dry run never
-	// changes the verdict.
+	// DryRunDeny and DryRunAllow are the decisions of the dry-run policies on their
+	// own, as in Envoy's shadow counters, or nil if there are none. They never change
+	// the verdict. Use [Chain.DecideAsEnforced] to find out what enforcing them does.
 	DryRunDeny  *Decision `json:"dryRunDeny,omitempty"`
 	DryRunAllow *Decision `json:"dryRunAllow,omitempty"`
 }

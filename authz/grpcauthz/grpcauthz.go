@@ -60,7 +60,8 @@ type Options struct {
 	// Claims are those of the call's token, which the program has verified; nil for no token. An error refuses the call. Default: no call has a token.
 	Claims func(context.Context) (map[string]any, error)
 	// Log is told each refusal: a record "request denied" at level Info with the method, host, source, policy and reason. It quotes the call. Default:
-	// slog.Default.
+	// slog.Default. An allowed call that dry-run policies would deny is logged as
+	// "request would be denied by a dry-run policy".
 	Log *slog.Logger
 }
 
@@ -164,7 +165,7 @@ func (o *Options) decide(ctx context.Context, source Source, method string) erro
 		}
 		verdict = guard.Decide(chain, r)
 	}
-	if verdict.Allowed {
+	if verdict.Allowed && !verdict.DryRun {
 		return nil
 	}
 	log := o.Log
@@ -184,8 +185,11 @@ func (o *Options) decide(ctx context.Context, source Source, method string) erro
 			who = string(id)
 		}
 	}
-	log.LogAttrs(ctx, slog.LevelInfo, "request denied", slog.String("request", "POST "+method), slog.String("host", host),
+	log.LogAttrs(ctx, slog.LevelInfo, verdict.Message(), slog.String("request", "POST "+method), slog.String("host", host),
 		slog.String("source", who), slog.String("address", from), slog.String("policy", verdict.Policy), slog.String("reason", verdict.Reason))
+	if verdict.Allowed {
+		return nil
+	}
 	return status.Error(codes.PermissionDenied, guard.Refused)
 }
 

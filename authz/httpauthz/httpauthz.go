@@ -62,7 +62,8 @@ type Options struct {
 	// a token, and policies about requestPrincipals and request.auth do not match.
 	Claims func(*http.Request) (map[string]any, error)
 	// Log is told each refusal: a record "request denied" at level Info with the method, path, host, source, policy and reason. It quotes the request.
-	// Default: slog.Default.
+	// An allowed request that dry-run policies would deny is logged as "request would
+	// be denied by a dry-run policy". Default: slog.Default.
 	Log *slog.Logger
 }
 
@@ -83,7 +84,11 @@ func (o Options) Middleware(next http.Handler, source Source) http.Handler {
 		if source != nil {
 			chain = source.Current()
 		}
-		if v := guard.Decide(chain, read.questions()...); !v.Allowed {
+		v := guard.Decide(chain, read.questions()...)
+		if v.DryRun {
+			o.logDenial(r, v)
+		}
+		if !v.Allowed {
 			if o.Identity == nil && guard.Unverified(r.TLS) {
 				v.Reason += " (the client's certificate was not verified by crypto/tls: see Options.Identity)"
 			}
@@ -107,14 +112,18 @@ func (o Options) Request(r *http.Request) (*authz.Request, error) {
 	return read.policy, nil
 }
 
-func (o *Options) refuse(w http.ResponseWriter, r *http.Request, status int, v guard.Verdict) {
+func (o *Options) logDenial(r *http.Request, v guard.Verdict) {
 	log := o.Log
 	if log == nil {
 		log = slog.Default()
 	}
 	source, _ := o.identity(r) // what is wrong with it is the reason
-	log.LogAttrs(r.Context(), slog.LevelInfo, "request denied", slog.String("request", r.Method+" "+r.URL.EscapedPath()), slog.String("host", r.Host),
+	log.LogAttrs(r.Context(), slog.LevelInfo, v.Message(), slog.String("request", r.Method+" "+r.URL.EscapedPath()), slog.String("host", r.Host),
 		slog.String("source", source), slog.String("address", r.RemoteAddr), slog.String("policy", v.Policy), slog.String("reason", v.Reason))
+}
+
+func (o *Options) refuse(w http.ResponseWriter, r *http.Request, status int, v guard.Verdict) {
+	o.logDenial(r, v)
 	text := guard.Refused
 	if status == http.StatusBadRequest {
 		text = http.StatusText(status)

@@ -52,6 +52,7 @@ func (o *Options) compile(sources []manifest.Source) (authz.Chain, error) {
 	if len(chain) == 0 {
 		return nil, fmt.Errorf("none of the %d policies applies to %s", len(set.Policies), manifest.ObjectName(target.Object))
 	}
+	chain.UsePeerIdentity()
 	o.tell(set)
 	return chain, nil
 }

@@ -4,15 +4,12 @@ package guard
 
 import (
 	"crypto/tls"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
 	"net/url"
 	"slices"
 	"strings"
-
-	"google.golang.org/protobuf/types/known/structpb"
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/x/words"
@@ -28,6 +25,17 @@ type Verdict struct {
 	Reason string
 	// Policy is <namespace>/<name> of the policy that refuses; "" if none matched, or none was asked.
 	Policy string
+	// DryRun is true if the request is allowed, but would be denied if the dry-run
+	// policies were enforced. Reason and Policy then describe that denial.
+	DryRun bool
+}
+
+// Message returns the log message for a denial or a dry-run denial.
+func (v *Verdict) Message() string {
+	if v.DryRun {
+		return "request would be denied by a dry-run policy"
+	}
+	return "request denied"
 }
 
 // clauses bounds how much of the policies is read to find a reason. It takes some ten microseconds: clients that are refused all the time must not keep the
@@ -55,6 +63,23 @@ func Decide(chain authz.Chain, readings ...*authz.Request) Verdict {
 		if v.Custom != nil {
 			return Verdict{Reason: fmt.Sprintf("CUSTOM policy %s matched, but this middleware cannot call extension "+
 				"providers", words.Rule(v.Custom.Policy, v.Custom.Source))}
+		}
+	}
+	return decideDryRun(chain, readings)
+}
+
+// decideDryRun returns the verdict for a request that the enforced policies allow.
+func decideDryRun(chain authz.Chain, readings []*authz.Request) Verdict {
+	if !slices.ContainsFunc(chain, func(s authz.Stage) bool { return s.Shadow != nil && s.Provider == "" }) {
+		return Verdict{Allowed: true}
+	}
+	for _, r := range readings {
+		if v := chain.DecideAsEnforced(r); !v.Allowed {
+			out := Verdict{Allowed: true, DryRun: true, Reason: words.Sentence(chain[v.Stage].Shadow.Why(r, clauses))}
+			if !v.Source.IsZero() {
+				out.Policy = v.Source.Namespace + "/" + v.Source.Name
+			}
+			return out
 		}
 	}
 	return Verdict{Allowed: true}
@@ -116,42 +141,16 @@ func SetPeer(r *authz.Request, identity string) {
 	r.FilterState = Peer(identity)
 }
 
-type metadata struct{ claims *structpb.Struct }
-
-// jwtFilter is the filter under whose name policies look for claims.
-const jwtFilter = "envoy.filters.http.jwt_authn"
-
-// Metadata implements authz.Metadata.
-func (m metadata) Metadata(source authz.MetadataSource, filter string) *structpb.Struct {
-	if source != authz.DynamicMetadata || filter != jwtFilter {
-		return nil
-	}
-	return m.claims
-}
-
-// Claims are a verified token's, as policies see them: scope and permission are lists. Nil for no token.
+// Claims returns the metadata for a verified token's claims, or nil for no token.
 func Claims(claims map[string]any) (authz.Metadata, error) {
 	if claims == nil {
-		return nil, nil //nolint:nilnil // no token is no mistake, and no metadata
+		return nil, nil //nolint:nilnil // A missing token is not an error.
 	}
-	raw, err := json.Marshal(claims) // libraries have types of their own in there
-	if err != nil {
-		return nil, fmt.Errorf("invalid token claims: %w", err)
+	var r authz.Request
+	if err := r.SetClaims(claims); err != nil {
+		return nil, err
 	}
-	payload := &structpb.Struct{}
-	if err := payload.UnmarshalJSON(raw); err != nil {
-		return nil, fmt.Errorf("invalid token claims: %w", err)
-	}
-	for _, name := range []string{"scope", "permission"} {
-		if text, ok := payload.GetFields()[name].GetKind().(*structpb.Value_StringValue); ok {
-			list := &structpb.ListValue{}
-			for word := range strings.FieldsSeq(text.StringValue) {
-				list.Values = append(list.Values, structpb.NewStringValue(word))
-			}
-			payload.Fields[name] = structpb.NewListValue(list)
-		}
-	}
-	return metadata{&structpb.Struct{Fields: map[string]*structpb.Value{"payload": structpb.NewStructValue(payload)}}}, nil
+	return r.Metadata, nil
 }
 
 // ErrAddress says that a forwarding header holds something else than addresses.

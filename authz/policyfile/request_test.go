@@ -1,0 +1,133 @@
+package policyfile_test
+
+import (
+	"bytes"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/httpauthz"
+	"github.com/gowaypoint/gowaypoint/authz/policyfile"
+)
+
+// chainOf compiles one policy per spec. The prefix "dry " marks a dry run.
+func chainOf(t *testing.T, specs ...string) authz.Chain {
+	t.Helper()
+	var text strings.Builder
+	for i, spec := range specs {
+		spec, dry := strings.CutPrefix(spec, "dry ")
+		fmt.Fprintf(&text, "---\napiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\n"+
+			"metadata: {name: p%d, namespace: shop, annotations: {istio.io/dry-run: '%t'}}\nspec: {%s}\n", i, dry, spec)
+	}
+	chain, err := policyfile.Parse(text.String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	return chain
+}
+
+const (
+	guestID = "spiffe://cluster.local/ns/guest/sa/x"
+	webID   = "spiffe://cluster.local/ns/web/sa/x"
+)
+
+type emptyState struct{}
+
+func (emptyState) FilterState(string) (string, bool) { return "", false }
+
+func TestPeerCertificateIsTheIdentity(t *testing.T) {
+	for _, rules := range []int{1, 200} { // Large sets are evaluated with an index.
+		var deny []string
+		for i := range rules - 1 {
+			deny = append(deny, fmt.Sprintf("{from: [{source: {namespaces: [n%d]}}]}", i))
+		}
+		deny = append(deny, "{from: [{source: {namespaces: [guest]}}]}")
+		noGuests := chainOf(t, "action: DENY, rules: ["+strings.Join(deny, ",")+"]")
+		onlyWeb := chainOf(t, "rules: [{from: [{source: {principals: [cluster.local/ns/web/sa/x]}}]}]")
+		for _, c := range []struct {
+			uris    []string
+			allowed bool
+		}{
+			{[]string{guestID}, false},
+			{[]string{webID}, true},
+			{[]string{"https://example.com", guestID}, false},
+			{[]string{webID, guestID}, false},
+			{[]string{"SPIFFE://cluster.local/ns/guest/sa/x"}, false},
+		} {
+			r := &authz.Request{HTTP: true, Method: "GET", Path: "/", Peer: &authz.Peer{URISANs: c.uris}}
+			if rules > 1 {
+				r.FilterState = emptyState{}
+			}
+			if a, b := noGuests.Decide(r).Allowed, onlyWeb.Decide(r).Allowed; a != c.allowed || b != c.allowed {
+				t.Errorf("%d rules, %v: allowed = %t by DENY and %t by ALLOW, want %t", rules, c.uris, a, b, c.allowed)
+			}
+		}
+	}
+}
+
+func TestRequestSetters(t *testing.T) {
+	chain := chainOf(t, `rules: [{from: [{source: {namespaces: [web], requestPrincipals: [issuer/ann]}}], when: [`+
+		`{key: "request.headers[x-team]", values: [ops]}, {key: "request.auth.claims[scope]", values: [write]}]}]`)
+	claims := map[string]any{"iss": "issuer", "sub": "ann", "scope": "read write"}
+	for name, c := range map[string]struct {
+		change         func(*authz.Request) error
+		allowed, fails bool
+	}{
+		"unchanged":        {func(*authz.Request) error { return nil }, true, false},
+		"without a scheme": {func(r *authz.Request) error { return r.SetIdentity("cluster.local/ns/web/sa/y") }, true, false},
+		"another identity": {func(r *authz.Request) error { return r.SetIdentity(guestID) }, false, false},
+		"no identity":      {func(r *authz.Request) error { return r.SetIdentity("") }, false, false},
+		"invalid identity": {func(r *authz.Request) error { return r.SetIdentity(webID + "/../y") }, false, true},
+		"no token":         {func(r *authz.Request) error { return r.SetClaims(nil) }, false, false},
+		"invalid claims":   {func(r *authz.Request) error { return r.SetClaims(map[string]any{"a": t.Log}) }, false, true},
+		"no headers":       {func(r *authz.Request) error { r.SetHeaders(nil); return nil }, false, false},
+	} {
+		r := &authz.Request{HTTP: true, Method: "GET", Path: "/"}
+		r.SetHeaders(http.Header{"X-Team": {"ops"}})
+		if r.SetIdentity(webID) != nil || r.SetClaims(claims) != nil {
+			t.Fatal("valid values were rejected")
+		}
+		err := c.change(r)
+		if allowed := chain.Decide(r).Allowed; allowed != c.allowed || (err != nil) != c.fails {
+			t.Errorf("%s: allowed = %t, error = %v", name, allowed, err)
+		}
+	}
+}
+
+// For every combination of policies, a dry run predicts what enforcing them does,
+// and the middleware logs exactly the requests that would be newly denied.
+func TestDryRunPredictsEnforcement(t *testing.T) {
+	specs := []string{
+		"rules: [{to: [{operation: {methods: [GET]}}]}]",
+		"rules: [{to: [{operation: {methods: [PUT]}}]}]",
+		"action: DENY, rules: [{to: [{operation: {methods: [PUT, POST]}}]}]",
+	}
+	for combination := 1; combination < 27; combination++ {
+		var dry, enforced []string
+		for i, n := 0, combination; n > 0; i, n = i+1, n/3 {
+			if n%3 > 0 {
+				enforced, dry = append(enforced, specs[i]), append(dry, []string{"", "", "dry "}[n%3]+specs[i])
+			}
+		}
+		chain, reference := chainOf(t, dry...), chainOf(t, enforced...)
+		for _, method := range []string{"GET", "PUT", "POST", "DELETE"} {
+			r := &authz.Request{HTTP: true, Method: method, Path: "/"}
+			now, want := chain.Decide(r).Allowed, reference.Decide(r).Allowed
+			if got := chain.DecideAsEnforced(r).Allowed; got != want {
+				t.Errorf("%q, %s: DecideAsEnforced allows = %t, want %t", dry, method, got, want)
+			}
+			var log bytes.Buffer
+			response := httptest.NewRecorder()
+			httpauthz.Options{Log: slog.New(slog.NewTextHandler(&log, nil))}.
+				Middleware(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}), chain).
+				ServeHTTP(response, httptest.NewRequestWithContext(t.Context(), method, "/", nil))
+			if strings.Contains(log.String(), "would be denied") != (now && !want) || (response.Code == http.StatusOK) != now {
+				t.Errorf("%q, %s: status %d, log %q", dry, method, response.Code, &log)
+			}
+		}
+	}
+}
