@@ -145,6 +145,22 @@ func TestDryRunIsTold(t *testing.T) {
 	l.count(t, `policy="shop/no-admin",action="DENY",result="denied",enforcement="dry_run"} 1`)
 }
 
+func TestDryRunAllowNextToEnforcedAllow(t *testing.T) {
+	l := tell()
+	l.Options.Stats = metrics.NewStats()
+	f := Build(t, rbac.HTTP(l.Options), "n", Parse(t, &httpv3.RBAC{}, `{"shadow_rules_stat_prefix":"istio_dry_run_allow_",`+
+		`"rules":`+one("ALLOW", allowGet, method("GET"), anybody)+`,"shadow_rules":`+one("ALLOW", "new", method("PUT"), anybody)+`}`))
+	x := New("GET", "/")
+	if f.Request(x) != filter.Continue || get(x, "istio_dry_run_allow_shadow_engine_result") != "denied" {
+		t.Errorf("metadata = %v, want an allowed request with Envoy's shadow result", x.Metadata.Struct(ns))
+	}
+	if lines := strings.Join(l.lines(t), "\n"); lines != "" {
+		t.Errorf("logged %q, want nothing", lines)
+	}
+	l.count(t, `policy="none",action="ALLOW",result="denied",enforcement="dry_run"} 0`)
+	counts(t, l.Options.Stats, map[string]uint64{"http.rbac.istio_dry_run_allow_.shadow_denied": 1, "http.rbac.allowed": 1})
+}
+
 func TestDeniedConnectionIsTold(t *testing.T) {
 	l := tell()
 	f := Build(t, rbac.Network(l.Options), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+one("ALLOW", allowGet, `{"destination_port":9000}`, anybody)+`}`))

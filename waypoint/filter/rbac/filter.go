@@ -169,17 +169,34 @@ func newJudge(base string, name filter.Named, f *rules.Filter, o Options) judge 
 	}
 }
 
-// dryRun asks the shadow rules of p, and writes what they say into the metadata m.
+// dryRun evaluates the shadow rules of p and writes the result to the metadata m.
+// The metadata and Envoy's counters show the shadow rules on their own. The log
+// and the decision metric show only denials that enforcing them would cause.
 func (j *judge) dryRun(q *query, p *policies, m *filter.Metadata, namespace string, keys rules.Keys) {
-	d, v := p.shadowVerdicts.decide(q)
+	d := decideByName(p.Shadow, &q.request)
+	v := p.shadowVerdicts.of(&d)
 	j.shadow.count(&d, p.PerRuleStats)
 	report(m, namespace, keys, &d, v)
-	if !d.Allowed && p.ShadowRulesStatPrefix != markPrefix {
-		j.denials.tell(q, v, "", p.Shadow)
+	if d.Allowed || !p.enforcedAllowMatches(q, &d) {
+		v.count.Inc()
+		if !d.Allowed && p.ShadowRulesStatPrefix != markPrefix {
+			j.denials.tell(q, v, "", p.Shadow)
+		}
 	}
 	if p.ShadowAudit.Wants(d) && p.ShadowAudit.Stdout {
 		writeAudit(j.out, j.Name(), q, &d, true)
 	}
+}
+
+// enforcedAllowMatches reports whether an enforced ALLOW policy allows a request
+// that no dry-run ALLOW policy matches. ALLOW policies add up, so such a request
+// would still be allowed.
+func (p *policies) enforcedAllowMatches(q *query, shadow *authz.Decision) bool {
+	if shadow.Action != authz.Allow || p.Enforced == nil {
+		return false
+	}
+	d := decideByName(p.Enforced, &q.request)
+	return d.Action == authz.Allow && d.Allowed
 }
 
 // note counts what the rules of p have decided, and writes it into the record, with the reason if that is wanted.
