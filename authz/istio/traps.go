@@ -141,7 +141,7 @@ var traps = [trapCount]struct{ id, text, fix string }{
 		"Set that variable on istiod, or target the Service in targetRefs and check the waypoint's metrics."},
 	trapDryRunEnforced: {"dry-run-enforced",
 		"In Istio {0}, ztunnel enforces this policy even though it is marked as a dry run. The annotation is ignored " +
-			"before 1.29.",
+			"before 1.25.2.",
 		"For a dry run in ambient mode, replace the selector with targetRefs to the Service. Waypoints support the " +
 			"annotation."},
 	trapDryRunCustom: {"dry-run-enforced",

@@ -210,7 +210,7 @@ func TestTheWaypointAsTheClient(t *testing.T) {
 		{Newest, Ambient, cart("action: AUDIT, " + fromWeb), "action-at-ztunnel@action " + behind},
 		{Newest, Ambient, cart("action: CUSTOM, " + fromWeb), "action-at-ztunnel@action " + behind},
 		{Newest, Ambient, asDryRun(cart("action: DENY, " + fromWeb)), "dry-run-at-ztunnel " + behind},
-		{V127, Ambient, asDryRun(cart("action: DENY, " + fromWeb)), "dry-run-enforced " + hidden + behind},
+		{V124, Ambient, asDryRun(cart("action: DENY, " + fromWeb)), "dry-run-enforced " + hidden + behind},
 	} {
 		m := shop("cart")
 		m.Version, m.Workloads[0].Mode = c.version, c.mode

@@ -115,6 +115,9 @@ func (c *checker) attachment(p attachable) {
 			c.add(path+".namespace", fmt.Errorf("remove %q: a policy can only target resources in its own namespace", ref.GetNamespace()))
 		}
 		switch {
+		case ref.GetKind() == "HTTPRoute" && ref.GetGroup() == gatewayGroup:
+			c.add(path+".kind", errors.New("policies for an HTTPRoute cannot be evaluated; istiod supports them "+
+				"only for authorization at ingress gateways, with ENABLE_GATEWAY_API_HTTPROUTE_AUTH=true"))
 		case !knownTarget(ref):
 			c.add(path+".kind", fmt.Errorf("unsupported kind %q in group %q; supported kinds are Service (group "+
 				"\"\"), ServiceEntry (%s), Gateway and GatewayClass (%s)",

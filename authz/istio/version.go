@@ -157,4 +157,4 @@ func (v Version) anyCaseHosts() bool { return v.since(release(30, 8), release(31
 func (v Version) peerAddress() bool { return v.since(release(30, 8), release(31, 4)) }
 
 // ztunnelDryRun tells whether istiod reads the dry-run annotation before it sends a policy to ztunnel.
-func (v Version) ztunnelDryRun() bool { return v.since(release(29, 0)) }
+func (v Version) ztunnelDryRun() bool { return v.since(release(25, 2)) }

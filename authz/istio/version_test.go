@@ -53,7 +53,7 @@ func TestVersions(t *testing.T) {
 		"discarded key":          {Version.discardedKey, "- - - 8 5 1 0 0"},
 		"providers told apart":   {Version.manyProviders, "- - - - - - 0 0"},
 		"trust domains":          {Version.trustDomains, "- - - - - - 2 0"},
-		"dry run before ztunnel": {Version.ztunnelDryRun, "- - - - - 0 0 0"},
+		"dry run before ztunnel": {Version.ztunnelDryRun, "- 2 0 0 0 0 0 0"},
 		"methods in any case":    {Version.anyCaseMethods, "- - - - - 9 6 2"},
 		"hosts in any case":      {Version.anyCaseHosts, "- - - - - - 8 4"},
 		"the tunnel's client":    {Version.peerAddress, "- - - - - - 8 4"},
