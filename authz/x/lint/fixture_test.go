@@ -90,7 +90,8 @@ func TestGoodPolicies(t *testing.T) {
 
 func check(t *testing.T, name, text string) []lint.Finding {
 	t.Helper()
-	set, err := manifest.Read([]manifest.Source{{Name: name, Data: []byte(text)}}, manifest.Options{})
+	inFolder := strings.Contains(text, "$patch") // Patches are skipped only in directories.
+	set, err := manifest.Read([]manifest.Source{{Name: name, Data: []byte(text), InFolder: inFolder}}, manifest.Options{Repository: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -130,6 +130,9 @@ func (l *linter) skipped() {
 	}
 	for i := range l.set.Skipped {
 		k := &l.set.Skipped[i]
+		if k.Content == manifest.ContentOther {
+			continue
+		}
 		f := Finding{
 			Rule: SkippedRule, Severity: Info, Object: "File " + k.File, Place: k.Place(), Text: "the file " + k.Reason,
 			Hint: "use --exclude to skip the file deliberately",

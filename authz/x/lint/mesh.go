@@ -33,6 +33,8 @@ func (l *linter) mesh() {
 			unplaced = append(unplaced, p)
 		}
 		l.services(p)
+		l.selectorDenyOnTCP(p)
+		l.meshWideAllowAll(p)
 		l.addresses(p)
 		l.custom(p)
 		l.foreignDomain(p, &e)
@@ -53,10 +55,14 @@ func (l *linter) traps(p *policy, traps []istio.Trap) {
 			if labels := p.Spec.GetSelector().GetMatchLabels(); t.ID == "selects-nothing" && (l.set.SelectsGateway(p.Namespace, labels) || l.set.IsGateway(p.Namespace, labels) && !l.hasGatewayPods(p.Namespace)) {
 				continue // istiod makes these pods, or they are installed with it
 			}
-			if l.set.Mesh.Partial || t.ID == "selects-nothing" && (l.set.Unnamed("AuthorizationPolicy", p.Name) || l.set.Unnamed("Workload", "")) {
-				l.reportAs(Info, p, t.ID, field, "The input may be incomplete: "+t.Text, t.Fix)
-			} else {
+			unnamed := l.set.Unnamed("AuthorizationPolicy", p.Name) || l.set.Unnamed("Workload", "")
+			switch {
+			case !l.set.Mesh.Partial && (t.ID != "selects-nothing" || !unnamed):
 				l.report(p, t.ID, field, t.Text, t.Fix)
+			case t.ID == "selects-nothing" && !l.hasSimilarPods(p), t.ID == "waypoint-missing":
+				// That a partial input lacks a resource is no evidence of an error.
+			default:
+				l.reportAs(Info, p, t.ID, field, "The input may be incomplete: "+t.Text, t.Fix)
 			}
 		case "selector-behind-waypoint":
 			if !l.guardsWaypoint(p) {
@@ -72,6 +78,19 @@ func (l *linter) traps(p *policy, traps []istio.Trap) {
 			l.report(p, t.ID, field, t.Text, t.Fix)
 		}
 	}
+}
+
+// hasSimilarPods reports whether a workload in the policy's namespace has a label
+// whose value looks like a misspelling of the selector's.
+func (l *linter) hasSimilarPods(p *policy) bool {
+	for name, value := range p.Spec.GetSelector().GetMatchLabels() {
+		for _, w := range l.set.Workloads(p.Namespace) {
+			if other := w.Labels[name]; other != value && manifest.Nearest(value, []string{other}) != "" {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // hasGatewayPods tells whether the input has a gateway in a namespace, so that a selector for one can be held against it.
@@ -114,6 +133,14 @@ func (l *linter) notAtWaypoint(unplaced []*policy) {
 					"the rule in %s that uses %s does not work as written (an ALLOW rule then allows nothing)", p.name(), t.Name)
 			}
 		}
+	}
+	// Without HTTP attributes, ztunnel and sidecars enforce the policies alike.
+	usesWaypoints := slices.ContainsFunc(l.set.Mesh.Gateways, func(g istio.Gateway) bool { return g.IsWaypoint() })
+	usesSidecars := slices.ContainsFunc(l.set.Mesh.Workloads, func(w istio.Workload) bool {
+		return w.Mode == istio.HasSidecar && !w.Gateway
+	})
+	if !usesWaypoints && (http == "" || usesSidecars) {
+		return
 	}
 	if more := len(unplaced) - listed; more > 0 {
 		names = append(names, fmt.Sprintf("%d more", more))
@@ -166,6 +193,8 @@ func (l *linter) targets(p *policy, there map[string][]string) {
 		groups := map[string]string{"Service": "", "ServiceEntry": "networking.istio.io", "Gateway": gatewayGroup, "GatewayClass": gatewayGroup}
 		group, known := groups[o.Kind]
 		switch {
+		case targetsRoute(o):
+			l.routeTarget(p, field+".kind")
 		case !known:
 			l.report(p, "target-kind", field+".kind", fmt.Sprintf("policies cannot target kind %q", o.Kind), "target a Service, "+
 				"ServiceEntry or Gateway; for a Deployment or Pod, target its Service")
@@ -191,12 +220,8 @@ func (l *linter) there() map[string][]string {
 }
 
 func (l *linter) targetThere(p *policy, o istio.Object, field string, there []string) {
-	if text, hint := l.missing("AuthorizationPolicy", p.Name, o, there); text != "" {
-		if l.elsewhere(o, there) {
-			l.reportAs(Info, p, "target-missing", field+".name", "The input may be incomplete: "+text, hint)
-		} else {
-			l.report(p, "target-missing", field+".name", text, hint)
-		}
+	if text, hint := l.missing("AuthorizationPolicy", p.Name, o, there); text != "" && !l.elsewhere(o, there) {
+		l.report(p, "target-missing", field+".name", text, hint)
 	}
 }
 
@@ -427,9 +452,12 @@ func (l *linter) custom(p *policy) {
 			}
 			text := fmt.Sprintf("external authorization provider %q is not defined, so all requests that match the "+
 				"rules are denied", name)
-			if len(l.set.Kustomized) > 0 || len(l.set.MeshConfig.GetExtensionProviders()) == 0 { // a patch may add it, or whoever installs the provider
+			switch {
+			case len(l.set.MeshConfig.GetExtensionProviders()) == 0:
+				// Whoever installs the provider usually adds it to MeshConfig.
+			case len(l.set.Kustomized) > 0: // A patch may add it.
 				l.reportAs(Info, p, "custom-provider", "spec.provider.name", "The input may be incomplete: "+text, fix)
-			} else {
+			default:
 				l.report(p, "custom-provider", "spec.provider.name", text, fix)
 			}
 		}
@@ -532,7 +560,7 @@ func (l *linter) invalid() {
 		one := p.Policy.Policy
 		t := l.target()
 		t.Gateway = istio.Object{Namespace: p.Namespace, Name: "waypoint"}
-		if len(p.refs) == 0 && one.Spec != nil { // enforced by others, but the same rules of the API hold
+		if (len(p.refs) == 0 || targetsRoute(p.refs[0])) && one.Spec != nil { // enforced by others, but the same rules of the API hold
 			one.Spec = forService(one.Spec, "any")
 			t.Objects = []istio.Object{{Kind: "Service", Namespace: p.Namespace, Name: "any"}}
 		} else if len(p.refs) > 0 {

@@ -62,7 +62,7 @@ func (p *policy) of(rule int) []*alternative.Alternative {
 // later one is reported.
 func (l *linter) shadowed(pr prover, index, rule int, mine []*alternative.Alternative) bool {
 	p := l.policies[index]
-	by, apart, others := "", false, false
+	by, apart, others, opened := "", false, false, false
 	for _, a := range mine {
 		found := ""
 		for _, b := range l.covering(p, p.kind, a) {
@@ -74,6 +74,7 @@ func (l *linter) shadowed(pr prover, index, rule int, mine []*alternative.Altern
 			if found = fmt.Sprintf("rules[%d]", b.Rule); o != p {
 				found = o.name() + " " + found
 			}
+			opened = opened || o != p && l.opensMesh(o) >= 0
 			apart, others = apart || l.apart(p, o), others || o != p
 			break
 		}
@@ -83,6 +84,9 @@ func (l *linter) shadowed(pr prover, index, rule int, mine []*alternative.Altern
 		if by == "" {
 			by = found
 		}
+	}
+	if opened { // The rule mesh-wide-allow-all reports the cause once.
+		return true
 	}
 	at := fmt.Sprintf("spec.rules[%d]", rule)
 	text := fmt.Sprintf("rules[%d] is redundant: every request that it matches is also matched by %s", rule, by)

@@ -14,6 +14,7 @@ func Rules() []Rule {
 		{"rules-or-trap", Warning, "an extra dash splits one rule into two, and a request only has to match one of them"},
 		{"only-exceptions", Warning, "an ALLOW rule lists only exceptions, so it allows everything else"},
 		{"name-says-deny", Warning, "a policy's name suggests that it denies, but it has no action and defaults to ALLOW"},
+		{"mesh-wide-allow-all", Warning, "a policy in the root namespace allows every request, so other ALLOW policies have no effect"},
 		{"allow-policies-add-up", Info, "one ALLOW policy restricts clients and another restricts operations, but a " +
 			"request only has to match one"},
 		{"duplicate-value", Info, "a value is already covered by another value in the same list"},
@@ -62,6 +63,7 @@ func Rules() []Rule {
 
 		{"target-missing", Warning, "a targetRef refers to a resource that is not in the input"},
 		{"target-kind", Error, "a targetRef has a kind or group that Istio does not support"},
+		{"target-route", Warning, "a targetRef refers to an HTTPRoute, which requires a feature flag in istiod"},
 		{"custom-provider", Error, "a CUSTOM policy uses a provider that MeshConfig does not define"},
 		{"custom-providers", Error, "two CUSTOM policies for one target use different providers, which istiod does " +
 			"not allow by default"},

@@ -187,7 +187,7 @@ func (l *linter) hostPorts(p *policy, hosts []string, field string, not bool) {
 	}
 	severity := l.severity["host-port"]
 	if labels := p.Spec.GetSelector().GetMatchLabels(); p.allows() && !not && (p.ofGateway() || l.set.IsGateway(p.Namespace, labels)) {
-		severity = Info // its clients dial the usual ports, and nobody passes by it
+		return // A gateway's clients use the default ports, and a mismatch only denies.
 	}
 	text := "on ports other than 80 and 443, clients send a host such as %s:8080, which does not match %s, so "
 	switch {

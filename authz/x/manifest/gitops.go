@@ -86,7 +86,14 @@ func (w *walker) followFlux(root, file, dir string, text []byte) {
 				File: file, Line: d.at.Line, scopes: []skipScope{{namespace: literal(namespace)}},
 				Reason: "has a Flux Kustomization whose path " + cmp.Or(spec.str("path"), "./") + " is not in this repository",
 			}
-			if source.str("kind") == "GitRepository" && source.str("name") == "flux-system" || namespace != "" {
+			if source.str("kind") == "GitRepository" && source.str("name") == "flux-system" {
+				// If the top of the path exists, the input has the repository, and
+				// Flux has nothing to apply either.
+				top, _, _ := strings.Cut(filepath.ToSlash(filepath.Clean(strings.TrimLeft(spec.str("path"), "/"))), "/")
+				if placeholder.MatchString(spec.str("path")) || w.resolveFluxPath(root, dir, top) == "" {
+					k.Content = ContentUnknown
+				}
+			} else if namespace != "" {
 				k.Content = ContentUnknown
 			}
 			if filepath.Clean(spec.str("path")) != "." || source.str("name") != "flux-system" {

@@ -202,6 +202,10 @@ func (r *reader) handlerOf(o *object) (handler, bool) {
 			return h, false
 		}
 	}
+	if group == "security.istio.io" { // Only PeerAuthentication gets here.
+		r.peerAuthentication(o.at, o.node)
+		return h, false
+	}
 	if read := around[group+"/"+o.Kind]; read != nil {
 		read(r, o.at, o.node)
 	}

@@ -2,6 +2,7 @@ package manifest
 
 import (
 	"bytes"
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"regexp"
@@ -169,6 +170,9 @@ func (r *reader) skipFile(file string, text []byte, reason string) {
 	switch {
 	case hasPolicies(text):
 		k.Content, k.scopes = ContentPolicy, r.templateScopes(text)
+		if k.scopes == nil && !bytes.Contains(text, []byte("overlay/")) && !bytes.Contains(text, []byte("PeerAuth")) {
+			k.scopes = []skipScope{{action: "ALLOW"}} // It adds policies, but modifies none.
+		}
 	case concernsTopology.Match(text):
 		k.Content, k.objects = ContentTopology, mentionedObjects(text)
 	case reason == notYAML:
@@ -217,7 +221,9 @@ func (r *reader) recordVariables(values *node) {
 
 // finishSkipped adds the values of variables to the digests, so that a changed
 // value counts as a change of the policies that use it.
+// It also puts the most significant input first.
 func (r *reader) finishSkipped() {
+	slices.SortStableFunc(r.set.Skipped, func(a, b Skip) int { return cmp.Compare(b.Content, a.Content) })
 	for i := range r.set.Skipped {
 		k := &r.set.Skipped[i]
 		for _, name := range k.variables {

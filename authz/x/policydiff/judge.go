@@ -90,12 +90,13 @@ func (j *judge) routes() string {
 
 func (j *judge) keyOf(plan *way.Plan) string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%v %v %v %v", j.Paths, plan.TCP, plan.Port, j.issuers)
+	fmt.Fprintf(&b, "%v %v %v %v %v", plan.Strict, j.Paths, plan.TCP, plan.Port, j.issuers)
 	for _, w := range plan.Ways {
 		fmt.Fprintf(&b, "\n%v", w.When != "")
 		for i := range w.Proxies {
 			p := &w.Proxies[i]
 			fmt.Fprintf(&b, "; %v %v %v %v %v %v %v", p.Enforcer, p.Port, p.Waypoint, p.Target.TCP, p.Target.TrustDomains, len(p.Routes), p.NoIdentity)
+			fmt.Fprint(&b, p.Rejection != "")
 			var names []string
 			for _, i := range j.Set.PlacesFor(&p.Target.Target) {
 				if policy := &j.Set.Policies[i]; p.Target.Names(policy.Namespace, policy.Spec) {

@@ -20,6 +20,8 @@ type client struct {
 	sidecar, gateway bool
 	// name is namespace/name of the Gateway that it is; "" for a classic gateway, of which it is not known which routes it has.
 	name string
+	// excludedPorts lists the destination ports that bypass its sidecar.
+	excludedPorts string
 }
 
 // kind tells apart clients whose requests go different ways; "" is that of clients of which nothing is known.
@@ -27,7 +29,7 @@ func (c client) kind() string {
 	if c == (client{}) {
 		return ""
 	}
-	return fmt.Sprint(c.around != "", c.outside, c.sidecar, c.gateway, c.name)
+	return fmt.Sprint(c.around != "", c.outside, c.sidecar, c.gateway, c.name, " ", c.excludedPorts)
 }
 
 // clientOf knows a client by the pods and gateways of the input that have its identity, and the classic gateways also by their names.
@@ -55,13 +57,14 @@ func clientOf(set *manifest.Set, called istio.Object, identity string) client {
 		}
 	}
 	var modes []istio.Mode
+	excluded := ""
 	for _, w := range set.Workloads(namespace) {
 		switch {
 		case w.ServiceAccount != account:
 		case w.Gateway:
 			return ofGateway("the gateway " + w.Namespace + "/" + w.Name)
 		case !slices.Contains(modes, w.Mode):
-			modes = append(modes, w.Mode)
+			modes, excluded = append(modes, w.Mode), set.ExcludedOutboundPorts(w)
 		}
 	}
 	if len(modes) == 0 && manifest.IsGatewayAccount(account) {
@@ -72,7 +75,7 @@ func clientOf(set *manifest.Set, called istio.Object, identity string) client {
 	}
 	switch modes[0] {
 	case istio.HasSidecar:
-		return client{sidecar: true, around: fmt.Sprintf("the pods of %s have sidecars, which bypass waypoints", identity)}
+		return client{sidecar: true, excludedPorts: excluded, around: fmt.Sprintf("the pods of %s have sidecars, which bypass waypoints", identity)}
 	case istio.NotInMesh:
 		return client{outside: true, around: fmt.Sprintf("the pods of %s are not in the mesh, so their connections "+
 			"have no identity and bypass waypoints", identity)}

@@ -1,6 +1,7 @@
 package way
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -21,6 +22,10 @@ type Judge struct {
 	Change func(*Proxy, []istio.Policy) []istio.Policy
 	// NoTokens leaves out what RequestAuthentications demand.
 	NoTokens bool
+	// Admit, if set, replaces the built-in token handling. It is called once for each
+	// proxy, in order, and may set the claims of the request as that proxy sees it.
+	// It returns the reason if the request is rejected before policies are evaluated.
+	Admit func(p *Proxy, seen *query.Query) (rejection string, err error)
 
 	plans map[planKey]*Plan
 	kinds map[kindKey]string
@@ -108,10 +113,14 @@ func (j *Judge) ask(p *Proxy, q *query.Query) (Said, error) {
 		return out, err
 	}
 	seen := p.Sees(*q)
-	if !j.NoTokens && !seen.TCP {
-		if out.Refused = token.Admit(&seen, j.Set, out.Rules.Tokens); out.Refused != "" {
-			return out, nil
-		}
+	switch {
+	case j.Admit != nil:
+		out.Refused, err = j.Admit(p, &seen)
+	case !j.NoTokens && !seen.TCP:
+		out.Refused = token.Admit(&seen, j.Set, out.Rules.Tokens)
+	}
+	if out.Refused = cmp.Or(p.Rejection, out.Refused); out.Refused != "" || err != nil {
+		return out, err
 	}
 	request, err := seen.Request(j.Paths)
 	if err != nil {
@@ -204,9 +213,9 @@ func (p *Proxy) key() string {
 	return key
 }
 
-// decider is the proxy that gives the verdict of a way: the first that refuses, else the first that hands the request to an extension provider, else the
+// Decider is the proxy that gives the verdict of a way: the first that refuses, else the first that hands the request to an extension provider, else the
 // first with a policy that matches, else the first with any.
-func decider(said []Said) *Said {
+func Decider(said []Said) *Said {
 	for _, telling := range []func(*Said) bool{
 		func(s *Said) bool { return !s.allowed() },
 		func(s *Said) bool { return s.Verdict.Custom != nil },
@@ -240,7 +249,7 @@ func (s *Said) Decision() Decision {
 func (a *Answer) Decision() (Decision, *Said) {
 	out, by := Decision(""), (*Said)(nil)
 	for _, said := range a.Said {
-		one, d := Allow, decider(said)
+		one, d := Allow, Decider(said)
 		if d != nil {
 			one = d.Decision()
 		}
@@ -260,7 +269,7 @@ func (a *Answer) Why() string {
 	var parts []string
 	for i, said := range a.Said {
 		one := Allow
-		if d := decider(said); d != nil {
+		if d := Decider(said); d != nil {
 			one = d.Decision()
 		}
 		parts = append(parts, fmt.Sprintf("%s if %s", one, a.Ways[i].When))

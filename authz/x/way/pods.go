@@ -162,31 +162,38 @@ func (f *finder) pods(before []Proxy, cases []podsCase) {
 		key string
 	}
 	var groups []group
+	uncertain := false
 	for i := range cases {
 		c := &cases[i]
 		for _, mode := range f.modes(c, len(before) > 0) {
 			p, enforced := f.podProxy(c, mode, before)
-			w := Way{When: c.when, Proxies: slices.Clone(before)}
-			key := "nobody"
-			if enforced != "" {
-				w.Proxies, key = append(w.Proxies, p), fmt.Sprint(p.Enforcer, p.Port, enforced)
-				if f.guessed != "" {
-					f.note("%s", f.guessed)
-					f.guessed = ""
+			transports := f.transports(&p)
+			uncertain = uncertain || len(transports) > 1
+			for _, t := range transports {
+				p.NoIdentity, p.Rejection = t.plaintext, t.rejection
+				w := Way{When: c.when, Proxies: slices.Clone(before)}
+				key, decides := "nobody", !t.bypass && (enforced != "" || t.rejection != "")
+				if decides {
+					w.Proxies, key = append(w.Proxies, p), fmt.Sprint(p.Enforcer, p.Port, enforced, t.plaintext, t.rejection)
+					if f.guessed != "" {
+						f.note("%s", f.guessed)
+						f.guessed = ""
+					}
 				}
-			}
-			if c.Mode == istio.ModeUnknown && len(before) == 0 && enforced != "" && f.Pods != mode && p.Enforcer != istio.ByGateway {
-				w.When = join(c.when, map[istio.Mode]string{istio.HasSidecar: "the pods have sidecars", istio.Ambient: "the pods are in ambient mode"}[mode])
-			}
-			if w.When == "" && len(cases) > 1 {
-				w.When = "the request goes to " + describe(c.at)
-			}
-			if !slices.ContainsFunc(groups, func(g group) bool { return g.key == key }) {
-				groups = append(groups, group{w, key})
+				if c.Mode == istio.ModeUnknown && len(before) == 0 && decides && f.Pods != mode && p.Enforcer != istio.ByGateway {
+					w.When = join(c.when, map[istio.Mode]string{istio.HasSidecar: "the pods have sidecars", istio.Ambient: "the pods are in ambient mode"}[mode])
+				}
+				if w.When == "" && len(cases) > 1 {
+					w.When = "the request goes to " + describe(c.at)
+				}
+				w.When = join(w.When, t.when)
+				if !slices.ContainsFunc(groups, func(g group) bool { return g.key == key }) {
+					groups = append(groups, group{w, key})
+				}
 			}
 		}
 	}
-	f.plan.ByPod = !slices.ContainsFunc(cases, func(c podsCase) bool { return c.when != "" || len(f.modes(&c, len(before) > 0)) > 1 })
+	f.plan.ByPod = !uncertain && !slices.ContainsFunc(cases, func(c podsCase) bool { return c.when != "" || len(f.modes(&c, len(before) > 0)) > 1 })
 	if len(groups) == 0 {
 		groups = []group{{way: Way{Proxies: before}}}
 	}

@@ -53,6 +53,8 @@ type Plan struct {
 	Ways []Way
 	// ByPod says that the input leaves nothing open: which way a request takes depends on the pod that it goes to.
 	ByPod bool
+	// Strict is true if a PeerAuthentication may require mutual TLS.
+	Strict bool
 	// Notes say what was assumed.
 	Notes []string
 }
@@ -75,8 +77,11 @@ type Proxy struct {
 	Waypoint string
 	// Port that it sees; 0 if that is not known.
 	Port uint16
-	// NoIdentity says that the client has none here, whatever was asked: its pods are not in the mesh.
+	// NoIdentity is true if the connection is plaintext and so has no client identity.
 	NoIdentity bool
+	// Rejection explains why the proxy closes the connection before it evaluates any
+	// policy. It is empty if the proxy accepts the connection.
+	Rejection string
 	// Routes change paths and hosts before it sees them: those of each proxy before it, in their order.
 	Routes [][]*manifest.Route
 }

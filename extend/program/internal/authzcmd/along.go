@@ -2,6 +2,7 @@ package authzcmd
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/authz/x/way"
 )
 
@@ -30,37 +32,58 @@ type answered struct {
 
 func (o *answered) decider() *asked { return o.all[o.decide] }
 
-// ways asks every proxy on every way that a request may take.
-func (q *question) ways(c *cobra.Command) ([]answered, error) {
+// ways evaluates the request with way.Judge, like the other subcommands, and
+// describes what each proxy on each possible path decides.
+func (q *question) ways(c *cobra.Command) (*result, []answered, error) {
 	pods, err := q.podMode()
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	plan, err := way.Find(q.set, way.Options{Choice: q.Choice, Port: q.Port, Client: q.Source, Pods: pods})
+	options := way.Options{Choice: q.Choice, Port: q.Port, Client: q.Source, Pods: pods}
+	options.TCP = options.TCP || q.Query.TCP
+	judge := way.Judge{Set: q.set}
+	plan, err := judge.Plan(options)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	var out []answered
+	if judge.Paths, err = normalization(q.set, q.mode); err != nil {
+		return nil, nil, err
+	}
+	proxies := map[*way.Proxy]*asked{}
 	for i, w := range plan.Ways {
-		o := answered{when: w.When, byPod: plan.ByPod}
 		for j := range w.Proxies {
-			a, err := q.askProxy(c, plan, &w.Proxies[j], i+j == 0)
-			if err != nil {
-				return nil, err
+			if proxies[&w.Proxies[j]], err = q.prepare(plan, &w.Proxies[j], i+j == 0); err != nil {
+				return nil, nil, err
 			}
-			o.all = append(o.all, a)
 		}
-		if len(o.all) == 0 {
+	}
+	judge.Admit = func(p *way.Proxy, seen *query.Query) (string, error) { return proxies[p].admit(seen) }
+	answer, err := judge.Ask(options, &q.Query)
+	if err != nil {
+		return nil, nil, err
+	}
+	var all []answered
+	for i, said := range answer.Said {
+		o := answered{when: plan.Ways[i].When, byPod: plan.ByPod}
+		decider := way.Decider(said)
+		for j := range said {
+			a := proxies[said[j].Proxy]
+			a.describe(c, &said[j])
+			if o.all = append(o.all, a); &said[j] == decider {
+				o.decide = j
+			}
+		}
+		if len(said) == 0 {
 			a, err := q.nobody(plan)
 			if err != nil {
-				return nil, err
+				return nil, nil, err
 			}
 			o.all = []*asked{a}
 		}
-		o.settle()
-		out = append(out, o)
+		all = append(all, o)
 	}
-	return out, nil
+	decision, _ := answer.Decision()
+	return one(all, decision == way.Depends), all, nil
 }
 
 // rewritten says what becomes of the request if it comes through a gateway whose routes change its path or host. A client that is known is no such gateway,
@@ -77,34 +100,20 @@ func (q *question) rewritten(c *cobra.Command, called istio.Object) ([]string, e
 		}
 		as := *q
 		as.Host, as.Path = host, path
-		all, err := as.ways(c)
+		through, _, err := as.ways(c)
 		if err != nil {
 			return nil, err
 		}
 		out = append(out, fmt.Sprintf("this decision is for requests from inside the mesh. For requests through "+
 			"gateway %s, %s (%s) rewrites the request to path %s and host %s, and the decision is %s",
-			strings.Join(r.Gateways, " or "), r.Name, r.Place, path, cmp.Or(host, "none"), one(all).Verdict))
+			strings.Join(r.Gateways, " or "), r.Name, r.Place, path, cmp.Or(host, "none"), through.Verdict))
 	}
 	return out, nil
 }
 
-// settle finds the proxy that gives the verdict, as way.Answer does.
-func (o *answered) settle() {
-	for _, telling := range []func(*asked) bool{
-		func(a *asked) bool { return a.Verdict == "DENY" },
-		func(a *asked) bool { return a.Custom != nil },
-		func(a *asked) bool { return a.Policy != nil },
-		func(a *asked) bool { return len(a.as.subject.chain) > 0 },
-		func(*asked) bool { return true },
-	} {
-		if o.decide = slices.IndexFunc(o.all, telling); o.decide >= 0 {
-			return
-		}
-	}
-}
-
-// askProxy asks one proxy with what it sees of the request. Of the first one all policies of the input are looked at, so that all mistakes are told.
-func (q *question) askProxy(c *cobra.Command, plan *way.Plan, p *way.Proxy, first bool) (*asked, error) {
+// prepare collects what is needed to describe a proxy's decision. For the first
+// proxy it compiles all policies of the input, so that all errors are reported.
+func (q *question) prepare(plan *way.Plan, p *way.Proxy, first bool) (*asked, error) {
 	a := &asked{as: *q, proxy: p}
 	s := &subject{set: q.set, target: &p.Target, tcp: p.Target.TCP || p.Enforcer == istio.ByZtunnel, port: p.Port}
 	policies := q.set.PoliciesFor(&p.Target.Target)
@@ -119,9 +128,36 @@ func (q *question) askProxy(c *cobra.Command, plan *way.Plan, p *way.Proxy, firs
 	if a.as.Path != q.Path || a.as.Host != q.Host {
 		s.notes = append(s.notes, fmt.Sprintf("a route rewrites the request, so %s sees path %s and host %s", p, a.as.Path, cmp.Or(a.as.Host, "none")))
 	}
-	var err error
-	if a.result, err = a.as.ask(c); err != nil {
-		return nil, err
+	a.result = a.as.newResult()
+	return a, nil
+}
+
+// admit validates the token that the user passed, and sets the request's claims.
+func (a *asked) admit(seen *query.Query) (rejection string, err error) {
+	rejected, err := a.as.authenticate(a.result)
+	if seen.Claims = a.as.Claims; rejected {
+		return a.Because, err
+	}
+	return "", err
+}
+
+// describe fills in the result from what the proxy decided.
+func (a *asked) describe(c *cobra.Command, said *way.Said) {
+	p := said.Proxy
+	request, err := a.as.Request(a.as.subject.paths)
+	if err == nil {
+		a.Request = a.as.info(request)
+	}
+	switch {
+	case p.Rejection != "":
+		a.refuse(0, p.Rejection)
+	case errors.Is(err, query.ErrPath):
+		a.refuse(400, nulInPath)
+	case said.Refused != "":
+		a.refuse(cmp.Or(a.Status, 400), said.Refused)
+	default:
+		a.as.subject.chain = said.Rules.Chain
+		a.as.describe(c, a.result, said.Request)
 	}
 	if p.Enforcer != istio.ByWaypoint {
 		who := p.String()
@@ -129,12 +165,11 @@ func (q *question) askProxy(c *cobra.Command, plan *way.Plan, p *way.Proxy, firs
 			who += ", which sees the waypoint " + p.Waypoint + " as the client"
 		}
 		a.Because = "at " + who + ": " + a.Because
-		if p.Enforcer == istio.ByZtunnel && a.Verdict == "DENY" {
+		if p.Enforcer == istio.ByZtunnel && a.Verdict == "DENY" && p.Rejection == "" {
 			a.atZtunnel(p)
 		}
 		a.By = &proxyInfo{Kind: p.Enforcer.String(), Name: p.At.String(), Client: a.as.Source}
 	}
-	return a, nil
 }
 
 // atZtunnel says how a refusal of a ztunnel shows.
@@ -173,19 +208,23 @@ func spokesman(all []answered) *answered {
 	return &all[0]
 }
 
-// one makes one answer of those of all ways.
-func one(all []answered) *result {
-	first := spokesman(all).decider()
+// one combines the results of all possible paths. If they differ, the verdict is
+// DEPENDS.
+func one(all []answered, differ bool) *result {
+	path := spokesman(all)
+	first := path.decider()
 	out := *first.result
-	for i := range all {
-		o := &all[i]
-		if d := o.decider(); d.Verdict != out.Verdict || (d.Custom == nil) != (out.Custom == nil) {
-			out = result{Verdict: depends, For: first.For, Request: first.Request}
-			out.Because = "the decision depends on which proxies enforce the policies, and the input does not show that"
-			if o.byPod {
-				out.Because = "the decision differs between pods"
-			}
-			break
+	// A dry-run denial matters at any proxy, not only at the one that decides.
+	for _, a := range path.all {
+		if out.Verdict == "ALLOW" && !out.deniedByDryRun() && a.deniedByDryRun() {
+			out.DryRunDeny, out.DryRunAllow = a.DryRunDeny, a.DryRunAllow
+		}
+	}
+	if differ {
+		out = result{Verdict: depends, For: first.For, Request: first.Request}
+		out.Because = "the decision depends on which proxies enforce the policies, and the input does not show that"
+		if path.byPod {
+			out.Because = "the decision differs between pods"
 		}
 	}
 	out.Notes, out.Warnings = nil, nil
@@ -201,6 +240,9 @@ func one(all []answered) *result {
 	}
 	switch {
 	case all[0].byPod:
+	case out.Verdict == depends && slices.ContainsFunc(all, func(o answered) bool { return way.IsAboutPort(o.when) }):
+		out.Because = "the decision depends on the port or on which PeerAuthentication applies"
+		out.Notes = append(out.Notes, "specify the port with --port, and pass only the PeerAuthentications that are applied")
 	case out.Verdict == depends:
 		out.Notes = append(out.Notes, "add the Service, its Namespace and its pods to the input, or set the data "+
 			"plane mode with --pods ambient or --pods sidecar")

@@ -201,7 +201,7 @@ func writeBeside(w io.Writer, r *result) {
 	}
 	for _, d := range []*dryRun{r.DryRunDeny, r.DryRunAllow} {
 		switch {
-		case d == nil:
+		case d == nil, d.Verdict == "ALLOW" && r.deniedByDryRun():
 		case d.Policy != nil:
 			fmt.Fprintf(w, "  dry run: would be %s by %s\n", d.Verdict, d.Policy)
 		case d.Verdict == "DENY":

@@ -87,7 +87,8 @@ func writeRows(w io.Writer, title string, rows []changeRow) {
 		if q.Source != "" {
 			client = code(client)
 		}
-		request, _, _ := strings.Cut(q.String(), " from ")
+		q.Source = "" // The client has its own column; all other conditions stay.
+		request := strings.Replace(q.String(), " from a client without an identity", "", 1)
 		more := ""
 		if n := len(row.Targets) - 1; n > 0 {
 			more = fmt.Sprintf(" and %d more", n)

@@ -21,9 +21,9 @@ func (r *diffRun) write(w io.Writer, found []*difference) {
 			fmt.Fprintf(w, "%s, %s\n", strings.Join(d.Targets, " and "), d.Protocol)
 		}
 		for i, c := range d.Changes {
-			fmt.Fprintf(w, "  %s -> %s  %s\n", c.Before.Word, c.After.Word, &c.Witness)
+			fmt.Fprintf(w, "  %s -> %s  %s\n", c.Before.Word, c.After.Word, lint.OneLine(c.Witness.String()))
 			fmt.Fprintf(w, "    before: %s\n    after:  %s\n", c.Before.By, c.After.By)
-			fmt.Fprintf(w, "    %s\n", d.Commands[i])
+			fmt.Fprintf(w, "    %s\n", lint.OneLine(d.Commands[i]))
 		}
 		for _, e := range d.Edits {
 			what := fmt.Sprintf("%s/%s was %s", e.Namespace, e.Name, e.What)

@@ -79,16 +79,18 @@ func (q *question) answer(c *cobra.Command) (*result, []answered, error) {
 		}
 	}
 	q.Namespace = q.namespace
+	var out *result
 	var all []answered
 	if len(q.set.Chains) > 0 || q.chainName != "" {
-		all, err = q.dumped(c)
+		if all, err = q.dumped(c); err == nil {
+			out = one(all, false)
+		}
 	} else {
-		all, err = q.ways(c)
+		out, all, err = q.ways(c)
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	out := one(all)
 	if target := all[0].decider().as.subject.target; target != nil {
 		notes, err := q.rewritten(c, target.Object)
 		if err != nil {
@@ -131,13 +133,22 @@ func (q *question) dumped(c *cobra.Command) ([]answered, error) {
 	return []answered{{all: []*asked{first}}}, nil
 }
 
-// ask asks the subject.
-func (q *question) ask(c *cobra.Command) (*result, error) {
+const nulInPath = "the path contains a NUL byte, so the request is rejected before policies are evaluated"
+
+// newResult returns a result that has everything but the decision.
+func (q *question) newResult() *result {
 	s := q.subject
 	out := &result{For: s.info(), Notes: s.notes, Warnings: q.oddities()}
 	if s.dialled != 0 {
 		out.Notes = append(out.Notes, s.unknownPort(s.dialled)...)
 	}
+	return out
+}
+
+// ask evaluates a chain that is not on a request path: one from a config_dump,
+// or the empty chain where no proxy enforces a policy.
+func (q *question) ask(c *cobra.Command) (*result, error) {
+	s, out := q.subject, q.newResult()
 	refused, err := q.authenticate(out)
 	if err != nil {
 		return nil, err
@@ -145,21 +156,36 @@ func (q *question) ask(c *cobra.Command) (*result, error) {
 	request, err := q.Request(s.paths)
 	switch {
 	case errors.Is(err, query.ErrPath):
-		out.refuse(400, "the path contains a NUL byte, so the request is rejected before policies are evaluated")
+		out.refuse(400, nulInPath)
 		return out, nil
 	case err != nil:
 		return nil, err
 	}
 	out.Request = q.info(request)
-	if refused {
-		return out, nil
+	if !refused {
+		q.describe(c, out, request)
 	}
+	return out, nil
+}
+
+// describe adds the chain's decision to a result, with its reasons and hints.
+func (q *question) describe(c *cobra.Command, out *result, request *authz.Request) {
+	s := q.subject
 	x := s.chain.ExplainTop(request, q.rulesShown())
 	s.fill(out, &x)
+	// The dry-run ALLOW policies add to the enforced ones, and lose to a DENY.
+	if v := s.chain.DecideAsEnforced(request); out.DryRunAllow != nil && v.Action == authz.Allow && v.Stage >= 0 {
+		out.DryRunAllow = s.dryRun(&v.Decision)
+	}
 	q.pathWarnings(out)
 	out.Notes = append(out.Notes, q.missing(c, &x)...)
 	out.Warnings = append(out.Warnings, hints(&x)...)
-	return out, nil
+}
+
+// deniedByDryRun reports whether enforcing the dry-run policies would deny.
+func (out *result) deniedByDryRun() bool {
+	return out.DryRunDeny != nil && out.DryRunDeny.Verdict == "DENY" ||
+		out.DryRunAllow != nil && out.DryRunAllow.Verdict == "DENY"
 }
 
 func (out *result) refuse(status int, because string) {

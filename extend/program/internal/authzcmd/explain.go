@@ -89,7 +89,7 @@ func explain(out *result, all []answered) error {
 
 // explain adds what each step of a proxy says.
 func (a *asked) explain() error {
-	if a.Status == 400 || a.Status == 401 {
+	if a.Status == 400 || a.Status == 401 || a.proxy != nil && a.proxy.Rejection != "" {
 		return nil
 	}
 	request, err := a.as.Request(a.as.subject.paths)
@@ -135,6 +135,9 @@ func (s *subject) stages(x *authz.ChainExplanation, i int) []stageResult {
 		}
 		r.Omitted = e.Omitted
 		r.Outcome = outcome(&r, e)
+		if r.DryRun && r.Action == "ALLOW" && !e.Decision.Allowed && in.Enforced != nil && in.Enforced.Decision.Allowed {
+			r.Outcome = "no rule matches, but an enforced ALLOW rule does, so the request would still be allowed"
+		}
 		out = append(out, r)
 	}
 	add(in.Shadow, s.chain[i].Shadow, true)

@@ -99,7 +99,7 @@ func (in *input) told(cmd *cobra.Command, set *manifest.Set, others []manifest.V
 			"valid Kubernetes resources: %d (use -v to list them)\n", set.LeftOut)
 	}
 	if !in.quiet {
-		in.warnSkipped(cmd, set)
+		in.warnSkipped(cmd, set.Skipped)
 	}
 	in.twice(cmd, set)
 	unbuilt := slices.DeleteFunc(slices.Clone(set.Kustomized), func(folder string) bool {

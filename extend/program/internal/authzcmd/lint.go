@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/extend/program/internal/complete"
 )
 
@@ -115,6 +116,10 @@ func (r *lintRun) findings(cmd *cobra.Command) ([]lint.Finding, error) {
 	if err := r.misspelt(); err != nil {
 		return nil, err
 	}
+	// Input that may have policies becomes a finding instead.
+	r.warnSkipped(cmd, slices.DeleteFunc(slices.Clone(all[0].Skipped), func(k manifest.Skip) bool {
+		return k.Content != manifest.ContentOther
+	}))
 	var out []lint.Finding
 	known := map[string]bool{}
 	policies := 0

@@ -81,14 +81,14 @@ func noEntries(s *traffic.Stats) error {
 // told says on standard error what of the logs was not read, and how the rest was.
 func told(w io.Writer, s *traffic.Stats) {
 	if len(s.Names) > 0 {
-		fmt.Fprintf(w, "note: in the JSON log, %s\n", strings.Join(s.Names, ", "))
+		fmt.Fprintf(w, "note: in the log, %s\n", strings.Join(s.Names, ", "))
 	}
 	if s.Routed > 0 {
 		fmt.Fprintf(w, "note: %d requests were routed to a different Service than the client called; as in Istio, "+
 			"the policies of the called Service apply\n", s.Routed)
 	}
 	if s.Others > 0 {
-		fmt.Fprintf(w, "note: skipped %d lines that are empty or proxy log messages\n", s.Others)
+		fmt.Fprintf(w, "note: skipped %d lines that describe no inbound request or connection\n", s.Others)
 	}
 	if s.Unread > 0 {
 		fmt.Fprintf(w, "warning: could not parse %d of %d lines, for example:\n", s.Unread, s.Lines)

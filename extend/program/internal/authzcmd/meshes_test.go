@@ -154,7 +154,7 @@ func TestLintIsRight(t *testing.T) {
 		{"tokens without a waypoint", mesh(shop(ambient), service("cart", ""), gateway("waypoint", "istio-waypoint", ""), tokens(forCart)), lint, exitDenied, "[target-without-waypoint]"},
 		{"a provider of the mesh, and another", mesh(policy("istio-system/a", "action: CUSTOM, provider: {name: a}, rules: [{}]"), policy("b", "action: CUSTOM, provider: {name: b}, rules: [{}]")), lint, exitDenied, "[custom-providers]"},
 		{"another trust domain, without pods", mesh("trustDomain: corp.example\n", shop(ambient), policy("p", selectsCart+", rules: ["+client+"]")), lint, exitDenied, "[foreign-domain-at-ztunnel]"},
-		{"a Service of another repository", mesh(service("billing", ""), policy("p", forCart+", rules: ["+client+"]")), lint, exitOK, "info: AuthorizationPolicy shop/p spec.targetRefs[0].name [target-missing]"},
+		{"a Service of another repository", mesh(service("billing", ""), policy("p", forCart+", rules: ["+client+"]")), lint, exitOK, "0 errors, 0 warnings, 0 notes"},
 		{"a slip in its name", mesh(service("carts", ""), policy("p", forCart+", rules: ["+client+"]")), lint, exitDenied, "[target-missing]"},
 		{"the pods of a Gateway", mesh(whole, gateway("in", "istio", "team: a"), policy("p", "selector: {matchLabels: {team: a}}")), lint, exitOK, "!selects-nothing"},
 		{"a name that says who else is denied", mesh(policy("deny-all-but-front", forCart+", rules: ["+client+"]")), lint, exitOK, "!name-says-deny"},

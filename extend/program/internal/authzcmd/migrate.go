@@ -118,8 +118,8 @@ func planMigration(cmd *cobra.Command, in *input, waypoint string) (*migrate.Pla
 // a Service. A result that is based on part of the input would be unsafe.
 func requireCompleteInput(set *manifest.Set) error {
 	switch {
-	case skippedFor(set).affectsResult():
-		return fmt.Errorf("the result depends on skipped input: %s; pass the rendered manifests instead", skippedFor(set).files())
+	case skippedForMesh(set).affectsResult():
+		return fmt.Errorf("the result depends on skipped input: %s; pass the rendered manifests instead", skippedForMesh(set).files())
 	case len(set.Mistaken) > 0:
 		return fmt.Errorf("an invalid resource was skipped: %w", set.Mistaken[0])
 	case len(set.Kustomized) > 0:

@@ -35,6 +35,9 @@ type replayResult struct {
 	Lines      int            `json:"lines"`
 	Unread     int            `json:"unread"`
 	Notes      []string       `json:"notes,omitempty"`
+	// DryRun describes the requests if the dry-run policies were enforced. Its
+	// groups are the requests whose decision would change.
+	DryRun *traffic.Report `json:"dryRun,omitempty"`
 	// SkippedInput is the relevant input that could not be evaluated.
 	SkippedInput skippedInput `json:"skippedInput,omitempty"`
 }
@@ -46,7 +49,8 @@ func replayCommand() *cobra.Command {
 		Short: "Replay an access log against policies",
 		Long: `Evaluate the requests in an access log against policies. The report shows which
 requests would be denied, how often, and by which rule. With --before, it shows
-only the requests whose decision changes.
+only the requests whose decision changes. If there are dry-run policies, it also
+shows what enforcing them would change; that does not affect the exit code.
 
 The command reads Istio's default text format, JSON logs with common key names,
 and any text format that you pass with --format. Logs can be compressed with gzip
@@ -107,6 +111,11 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 		return err
 	}
 	out := replayResult{Report: &traffic.Report{}, NotDecided: map[string]int{}}
+	var enforced *traffic.Policies
+	if set := after.Set.WithDryRunsEnforced(); set != nil {
+		enforced = &traffic.Policies{Set: set, Choice: after.Choice, Pods: after.Pods, Paths: after.Paths}
+		out.DryRun = &traffic.Report{Groups: []*traffic.Group{}}
+	}
 	others := 0
 	called := map[istio.Object]bool{} // The zero Object stands for an unknown target.
 	stats, err := r.logs.read(cmd, files, func(e *traffic.Entry) error {
@@ -124,6 +133,12 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 			var b traffic.Answer
 			b, err = before.Decide(e)
 			was = &b
+		}
+		if err == nil && enforced != nil {
+			var b traffic.Answer
+			if b, err = enforced.Decide(e); err == nil {
+				out.DryRun.Add(e, &a, b)
+			}
 		}
 		if wrong := (manifest.Errors)(nil); errors.As(err, &wrong) {
 			return err // a mistake in the policies
@@ -146,6 +161,9 @@ func (r *replayRun) run(cmd *cobra.Command, files []string) error {
 		return fmt.Errorf("none of the %d requests in the log was sent to %s", others, r.For)
 	}
 	out.Done()
+	if out.DryRun != nil {
+		out.DryRun.Done()
+	}
 	targets := targetsOf(r.For, r.namespace)
 	if r.For == "" && !called[istio.Object{}] {
 		targets = slices.Collect(maps.Keys(called))
@@ -236,11 +254,35 @@ func (r *replayResult) write(w io.Writer, compared bool) {
 				"is no ALLOW policy"))
 		}
 	}
+	r.writeDryRun(w)
 	if len(r.NotDecided) > 0 {
 		fmt.Fprintln(w, "\nNot evaluated")
 		for _, why := range slices.Sorted(maps.Keys(r.NotDecided)) {
 			fmt.Fprintf(w, "%6d  %s\n", r.NotDecided[why], why)
 		}
+	}
+}
+
+// writeDryRun lists the decisions that enforcing the dry-run policies would change.
+func (r *replayResult) writeDryRun(w io.Writer) {
+	d := r.DryRun
+	if d == nil {
+		return
+	}
+	if len(d.Groups) == 0 {
+		fmt.Fprintln(w, "\nEnforcing the dry-run policies would change no decision")
+		return
+	}
+	fmt.Fprintf(w, "\nIf the dry-run policies were enforced: %d allowed, %d denied", d.Allowed, d.Denied)
+	if d.Unknown > 0 {
+		fmt.Fprintf(w, ", %d undecided", d.Unknown)
+	}
+	fmt.Fprintln(w)
+	for _, g := range d.Groups[:min(len(d.Groups), shown)] {
+		writeGroup(w, g)
+	}
+	if len(d.Groups) > shown {
+		fmt.Fprintln(w, "\nand more groups (use -o json to see them)")
 	}
 }
 

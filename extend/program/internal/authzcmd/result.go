@@ -27,7 +27,8 @@ type result struct {
 	// other policies have nothing against it.
 	Custom *policyRef `json:"custom,omitempty"`
 	Audit  *policyRef `json:"audit,omitempty"`
-	// DryRunDeny and DryRunAllow are what dry-run policies would have decided.
+	// DryRunDeny and DryRunAllow are the decisions of the DENY and ALLOW steps if their
+	// dry-run policies were enforced.
 	DryRunDeny  *dryRun     `json:"dryRunDeny,omitempty"`
 	DryRunAllow *dryRun     `json:"dryRunAllow,omitempty"`
 	For         subjectInfo `json:"for"`

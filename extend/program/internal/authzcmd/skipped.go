@@ -40,6 +40,19 @@ func skippedFor(set *manifest.Set, targets ...istio.Object) skippedInput {
 	return out
 }
 
+// skippedForMesh is skippedFor for a result that also depends on which proxies
+// serve each Service, such as generated policies. The set may be nil.
+func skippedForMesh(set *manifest.Set) skippedInput {
+	if set == nil {
+		return skippedInput{}
+	}
+	out := append(skippedInput{}, skippedFor(set)...)
+	for i := range out {
+		out[i].AffectsResult = out[i].Content >= manifest.ContentTopology
+	}
+	return out
+}
+
 // targetsOf returns the target that --for names, or nil if it names none.
 func targetsOf(name, namespace string) []istio.Object {
 	o, err := manifest.ParseObjectIn(name, namespace)
@@ -88,14 +101,14 @@ func (s skippedInput) err() error {
 }
 
 // warnSkipped explains on standard error why each file was skipped.
-func (in *input) warnSkipped(cmd *cobra.Command, set *manifest.Set) {
-	for i := range set.Skipped {
+func (in *input) warnSkipped(cmd *cobra.Command, skipped []manifest.Skip) {
+	for i := range skipped {
 		if i == listed && !in.verbose {
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %d more files could not be evaluated (use -v to list them)\n",
-				len(set.Skipped)-listed)
+				len(skipped)-listed)
 			return
 		}
-		k := &set.Skipped[i]
+		k := &skipped[i]
 		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", lint.OneLine(k.Place().String()+" "+k.Reason))
 	}
 }

@@ -1,6 +1,9 @@
 package authzcmd
 
 import (
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"strings"
 	"testing"
@@ -54,11 +57,29 @@ func TestEverySubcommandReportsSkippedInput(t *testing.T) {
 			"lint p", "lint p -o json", "lint p -o sarif", "lint p -o github", "lint p -o gitlab",
 			"diff old p", "diff p old", "diff old p -o json", "diff old p -o markdown",
 			"test -f p cases.yaml", "replay -f p access.log", "replay -f p access.log -o json",
-			"replay -f old --before p access.log",
+			"replay -f old --before p access.log", "suggest -f p access.log", "suggest -f p access.log -o json",
 		} {
 			all = append(all, asking{name + "/" + command, files, command, exitError, "hidden.yaml"})
 		}
 		askAll(t, all)
+	}
+}
+
+// These subcommands print no partial result, because acting on one is unsafe.
+func TestReadyAndMigrateRejectSkippedInput(t *testing.T) {
+	t.Chdir(t.TempDir())
+	writeFile(t, "p/mesh.yaml", shop(sidecars)+service("cart", "")+allowGet())
+	writeFile(t, "p/hidden.yaml", withVariable("cart", "DENY"))
+	prometheus := httptest.NewServer(http.NotFoundHandler())
+	defer prometheus.Close()
+	for _, command := range []string{"migrate p -n shop", "ready -f p --prometheus " + prometheus.URL} {
+		c := Command()
+		c.SetArgs(strings.Fields(command))
+		c.SetOut(io.Discard)
+		c.SetErr(io.Discard)
+		if err := c.Execute(); err == nil || !strings.Contains(err.Error(), "p/hidden.yaml") {
+			t.Errorf("%s: error = %v, want one that names the skipped file", command, err)
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package authzcmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -85,10 +86,16 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 				}
 				return errors.New(text)
 			}
+			skipped := skippedForMesh(s.Mesh)
 			if output == "json" {
-				return writeJSON(cmd, map[string]any{"policies": policies, "leftOut": s.LeftOut, "unread": stats.Unread})
+				out := map[string]any{"policies": policies, "leftOut": s.LeftOut, "unread": stats.Unread}
+				if len(skipped) > 0 {
+					out["skippedInput"] = skipped
+				}
+				return cmp.Or(writeJSON(cmd, out), skipped.err())
 			}
-			return traffic.WriteYAML(cmd.OutOrStdout(), policies, s.LeftOut)
+			skipped.write(cmd.OutOrStdout(), "# ")
+			return cmp.Or(traffic.WriteYAML(cmd.OutOrStdout(), policies, s.LeftOut), skipped.err())
 		},
 	}
 	l.flags(c)

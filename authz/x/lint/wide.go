@@ -1,0 +1,147 @@
+package lint
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+)
+
+// opensMesh returns the index of a rule with which the policy allows every
+// request in the whole mesh or at all waypoints. It returns -1 if there is none.
+func (l *linter) opensMesh(p *policy) int {
+	forClass := slices.ContainsFunc(p.refs, func(o istio.Object) bool {
+		return o.Kind == "GatewayClass" && o.Name == istio.WaypointClass
+	})
+	if !p.allows() || p.dryRun || p.Namespace != l.set.RootNamespace() ||
+		len(p.Spec.GetSelector().GetMatchLabels()) > 0 || len(p.refs) > 0 && !forClass {
+		return -1
+	}
+	for i := range p.alternatives {
+		if a := &p.alternatives[i]; !slices.ContainsFunc(a.Tests, restricts) {
+			return a.Rule
+		}
+	}
+	return -1
+}
+
+// restricts reports whether some HTTP request fails a test.
+func restricts(t alternative.Test) bool {
+	always := t.Dimension.Kind == alternative.Method || t.Dimension.Kind == alternative.Host ||
+		t.Dimension.Kind == alternative.Path
+	return !always || len(t.Not) > 0 ||
+		!slices.Contains(t.Values, "*") && (t.Dimension.Kind != alternative.Path || !slices.Contains(t.Values, "/*"))
+}
+
+// meshWideAllowAll reports a policy that makes other ALLOW policies useless.
+func (l *linter) meshWideAllowAll(p *policy) {
+	rule := l.opensMesh(p)
+	if rule < 0 {
+		return
+	}
+	where := "to every workload in the mesh"
+	if len(p.refs) > 0 {
+		where = "at every waypoint"
+	}
+	l.report(p, "mesh-wide-allow-all", fmt.Sprintf("spec.rules[%d]", rule),
+		"this rule in the root namespace allows every request "+where+"; ALLOW policies add up, so no other ALLOW "+
+			"policy restricts anything there",
+		"remove the policy, or move it to the namespaces that must stay open; for a default deny, use spec: {}")
+}
+
+// selectorDenyOnTCP reports a DENY rule with HTTP attributes in a policy without
+// targetRefs if the sidecars that enforce it also serve a TCP port. istiod drops
+// the HTTP attributes there, so the rule denies more than it says.
+func (l *linter) selectorDenyOnTCP(p *policy) {
+	if !p.denies() || len(p.refs) > 0 || l.reported(p, "l7-on-tcp-port") {
+		return
+	}
+	var ports map[string][]string
+	for i := range p.alternatives {
+		a := &p.alternatives[i]
+		http := slices.IndexFunc(a.Tests, func(t alternative.Test) bool { return t.HTTP })
+		if http < 0 {
+			continue
+		}
+		if ports == nil {
+			ports = l.sidecarTCPPorts(p)
+		}
+		for _, service := range slices.Sorted(maps.Keys(ports)) {
+			closed := slices.DeleteFunc(slices.Clone(ports[service]), func(port string) bool { return !forPort(a, port) })
+			if len(closed) == 0 {
+				continue
+			}
+			t, effect := &a.Tests[http], "denies every connection"
+			field := t.Field
+			if len(t.Values) == 0 {
+				field = t.NotField
+			}
+			if slices.ContainsFunc(a.Tests, func(t alternative.Test) bool { return !t.HTTP && t.Dimension.Kind != alternative.Port }) {
+				effect = "denies every connection that matches its other conditions"
+			}
+			l.report(p, "l7-on-tcp-port", field, fmt.Sprintf("port %s of the pods of %s is not an HTTP port, so %s "+
+				"cannot be evaluated; on that port the rule %s", strings.Join(closed, " and "), service, t.Name, effect),
+				"limit the rule to the pods' HTTP ports with the ports field, or declare the port as HTTP "+
+					"(appProtocol: http) if it serves HTTP")
+			return
+		}
+	}
+}
+
+// sidecarTCPPorts returns, by Service, the non-HTTP ports of the pods that a
+// policy selects and that may have sidecars.
+func (l *linter) sidecarTCPPorts(p *policy) map[string][]string {
+	ports := map[string][]string{}
+	for i := range l.set.Mesh.Services {
+		s := &l.set.Mesh.Services[i]
+		if len(s.Selector) == 0 || s.Namespace != p.Namespace && p.Namespace != l.set.RootNamespace() {
+			continue
+		}
+		pods := l.set.Selected(s.Namespace, s.Selector)
+		if len(pods) == 0 {
+			pods = []*istio.Workload{{Namespace: s.Namespace, Labels: s.Selector, Mode: l.set.ModeIn(s.Namespace)}}
+		}
+		name := s.Object.String()
+		for _, w := range pods {
+			if w.Mode == istio.Ambient || w.Mode == istio.NotInMesh || !w.IsSelectedBy(p.Spec.GetSelector()) ||
+				l.set.IsGateway(w.Namespace, w.Labels) {
+				continue
+			}
+			for _, port := range s.Ports {
+				number := l.set.PodPort(s.Object, port.Number, w)
+				if number == 0 { // The target port has a name that no container in the input declares.
+					number = port.Number
+				}
+				text := strconv.Itoa(int(number))
+				if !port.HTTP && l.set.BypassesSidecar(w, number) == "" && !slices.Contains(ports[name], text) {
+					ports[name] = append(ports[name], text)
+				}
+			}
+		}
+	}
+	return ports
+}
+
+// targetsRoute reports whether a targetRef refers to an HTTPRoute.
+func targetsRoute(o istio.Object) bool { return o.Kind == "HTTPRoute" && o.Group == gatewayGroup }
+
+// routeTarget reports a targetRef to an HTTPRoute, which istiod supports only
+// behind a feature flag.
+func (l *linter) routeTarget(p *policy, field string) {
+	switch {
+	case !p.allows() && !p.denies():
+		l.report(p, "target-kind", field, fmt.Sprintf("a %s policy cannot target an HTTPRoute", p.action()),
+			"target the Gateway instead")
+	case slices.ContainsFunc(p.refs, func(o istio.Object) bool { return !targetsRoute(o) }):
+		l.report(p, "target-kind", field, "a policy cannot target an HTTPRoute together with other kinds",
+			"split it into two policies")
+	default:
+		l.report(p, "target-route", field, "istiod accepts a policy for an HTTPRoute only with "+
+			"ENABLE_GATEWAY_API_HTTPROUTE_AUTH=true, which is off by default, and only ingress gateways enforce it",
+			"set that variable on istiod and disable this rule, or target the Gateway or Service")
+	}
+}

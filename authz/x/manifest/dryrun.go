@@ -1,0 +1,29 @@
+package manifest
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// WithDryRunsEnforced returns a copy of the set in which the dry-run policies are
+// enforced. It returns nil if the set has no dry-run policy.
+func (s *Set) WithDryRunsEnforced() *Set {
+	s.index() // The copy shares the finished index, which holds only positions.
+	out := *s //nolint:govet // The index's sync.Once is done.
+	out.Policies = slices.Clone(s.Policies)
+	found := false
+	for i := range out.Policies {
+		p := &out.Policies[i]
+		if dry, err := strconv.ParseBool(p.Annotations[istio.DryRun]); dry && err == nil {
+			p.Annotations, found = maps.Clone(p.Annotations), true
+			delete(p.Annotations, istio.DryRun)
+		}
+	}
+	if !found {
+		return nil
+	}
+	return &out
+}

@@ -1,0 +1,151 @@
+package manifest
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+// The modes of a PeerAuthentication.
+const (
+	MTLSPermissive = "PERMISSIVE"
+	MTLSStrict     = "STRICT"
+	MTLSDisable    = "DISABLE"
+)
+
+// MTLS is a mutual TLS mode together with its origin.
+type MTLS struct {
+	Mode string
+	// From names the PeerAuthentication. It is empty for the mesh's default.
+	From string
+}
+
+// peerAuthentication holds what a PeerAuthentication says about mutual TLS.
+type peerAuthentication struct {
+	name     string
+	selector labels
+	mode     string
+	ports    map[string]string
+}
+
+func (r *reader) peerAuthentication(at Place, n *node) {
+	namespace, spec := r.namespaceOf(n), n.get("spec")
+	p := peerAuthentication{
+		name:     "PeerAuthentication " + namespace + "/" + n.get("metadata").str("name") + " (" + at.String() + ")",
+		selector: textsOf(spec.get("selector").get("matchLabels")),
+		mode:     spec.get("mtls").str("mode"),
+		ports:    map[string]string{},
+	}
+	if literal(namespace) == "" && r.options.Repository {
+		r.skip(Skip{File: at.File, Line: at.Line, Content: ContentPolicy, Reason: hasPlaceholders}, n.json())
+		return
+	}
+	// Istio ignores port-level settings without a selector.
+	if ports := spec.get("portLevelMtls"); ports != nil && len(p.selector) > 0 {
+		for _, m := range ports.members {
+			p.ports[m.name] = m.value.str("mode")
+		}
+	}
+	if r.set.peers == nil {
+		r.set.peers = map[string][]peerAuthentication{}
+	}
+	r.set.peers[namespace] = append(r.set.peers[namespace], p)
+}
+
+// MTLSModes returns the mutual TLS modes that a port of a workload may have.
+// There are several if the port is 0 (unknown) and ports differ, or if several
+// PeerAuthentications compete; Istio then uses the oldest, which files do not
+// show.
+func (s *Set) MTLSModes(w *istio.Workload, port uint16) []MTLS {
+	modes := []MTLS{{Mode: MTLSPermissive}}
+	for _, level := range []struct {
+		namespace string
+		selects   bool
+	}{{s.RootNamespace(), false}, {w.Namespace, false}, {w.Namespace, true}} {
+		var next []MTLS
+		for _, p := range s.peers[level.namespace] {
+			if len(p.selector) > 0 == level.selects && subset(p.selector, w.Labels) {
+				next = append(next, p.modes(port, modes)...)
+			}
+		}
+		if next != nil {
+			slices.SortStableFunc(next, func(a, b MTLS) int { return cmp.Compare(a.Mode, b.Mode) })
+			modes = slices.CompactFunc(next, func(a, b MTLS) bool { return a.Mode == b.Mode })
+		}
+	}
+	return modes
+}
+
+// modes returns the possible modes of a port, given those of the wider scope.
+func (p *peerAuthentication) modes(port uint16, inherited []MTLS) []MTLS {
+	resolve := func(mode string, inherited []MTLS) []MTLS {
+		switch mode {
+		case "", "UNSET":
+			return slices.Clone(inherited)
+		case MTLSPermissive, MTLSStrict, MTLSDisable:
+			return []MTLS{{mode, p.name}}
+		}
+		// The value is a placeholder or a typo, so any mode is possible.
+		return []MTLS{{MTLSPermissive, p.name}, {MTLSStrict, p.name}, {MTLSDisable, p.name}}
+	}
+	own := resolve(p.mode, inherited)
+	if port != 0 {
+		return resolve(p.ports[strconv.Itoa(int(port))], own)
+	}
+	all := slices.Clone(own)
+	for _, mode := range p.ports {
+		all = append(all, resolve(mode, own)...)
+	}
+	return all
+}
+
+// Annotations that select the ports that a sidecar intercepts.
+const (
+	annotationIncludeInbound  = "traffic.sidecar.istio.io/includeInboundPorts"
+	annotationExcludeInbound  = "traffic.sidecar.istio.io/excludeInboundPorts"
+	annotationExcludeOutbound = "traffic.sidecar.istio.io/excludeOutboundPorts"
+)
+
+// keepAnnotations saves the pod annotations before placeMesh drops them.
+func (r *reader) keepAnnotations() {
+	r.set.podAnnotations = map[istio.Object]labels{}
+	for i := range r.set.mesh.workloads {
+		if w := &r.set.mesh.workloads[i]; len(w.annotations) > 0 {
+			r.set.podAnnotations[workloadObject(w.Namespace, w.Name)] = w.annotations
+		}
+	}
+}
+
+// BypassesSidecar returns the annotation that makes inbound connections to a
+// port bypass the workload's sidecar, or "" if there is none. For port 0 it
+// returns an annotation that does so for some port.
+func (s *Set) BypassesSidecar(w *istio.Workload, port uint16) string {
+	annotations := s.podAnnotations[workloadObject(w.Namespace, w.Name)]
+	// The exclusions count only while all ports are included.
+	if included, ok := annotations[annotationIncludeInbound]; ok && strings.TrimSpace(included) != "*" {
+		if ListsPort(included, port) {
+			return ""
+		}
+		return annotationIncludeInbound
+	}
+	if excluded := annotations[annotationExcludeInbound]; ListsPort(excluded, port) || port == 0 && excluded != "" {
+		return annotationExcludeInbound
+	}
+	return ""
+}
+
+// ExcludedOutboundPorts returns the comma-separated destination ports for which
+// the workload's connections bypass its own sidecar.
+func (s *Set) ExcludedOutboundPorts(w *istio.Workload) string {
+	return s.podAnnotations[workloadObject(w.Namespace, w.Name)][annotationExcludeOutbound]
+}
+
+// ListsPort reports whether a comma-separated list contains the port.
+func ListsPort(list string, port uint16) bool {
+	return slices.ContainsFunc(strings.Split(list, ","), func(item string) bool {
+		return strings.TrimSpace(item) == strconv.Itoa(int(port))
+	})
+}
