@@ -76,7 +76,7 @@ func showTap(ctx context.Context, address string, raw bool, out io.Writer) error
 	var unreachable *url.Error
 	switch {
 	case ctx.Err() != nil:
-		return nil
+		return nil //nolint:nilerr // An interrupt is the normal way to stop.
 	case errors.As(err, &unreachable):
 		return unreachableAdmin(err)
 	}

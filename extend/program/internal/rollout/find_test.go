@@ -30,6 +30,11 @@ func TestMain(m *testing.M) {
 		os.Exit(m.Run())
 	}
 	answer, ok := answers[os.Args[4]]
+	for kind := range strings.SplitSeq(os.Args[4], ",") { // A call fails if any of its kinds does.
+		if failure := answers[kind]; failure != "" && !strings.HasPrefix(failure, "{") {
+			answer, ok = failure, true
+		}
+	}
 	switch {
 	case !ok:
 		fmt.Println(`{"items":[]}`)

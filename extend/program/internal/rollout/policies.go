@@ -22,10 +22,16 @@ var entryKinds = []string{"serviceentries.networking.istio.io", "workloadentries
 const networkPolicies = "networkpolicies.networking.k8s.io"
 
 // readExtensions reads the other resources that may apply to a single waypoint.
-// Each kind needs its own call, because it may not be installed or readable. An
-// error matters only if a Service leaves a waypoint, so it is saved for attach.
+// If one call for all kinds fails, it reads each kind separately, because some
+// may not be installed or readable. An error matters only if a Service leaves a
+// waypoint, so it is saved for attach.
 func (f *Found) readExtensions(ctx context.Context, k kubectl.Command, namespace string) {
 	kinds := slices.Concat(extensionKinds, entryKinds, []string{networkPolicies})
+	var all list
+	if k.Get(ctx, &all, strings.Join(kinds, ","), "-n", namespace) == nil {
+		f.add(all.Items)
+		return
+	}
 	found, errs := make([]list, len(kinds)), make([]error, len(kinds))
 	var calls sync.WaitGroup
 	for i, kind := range kinds {
