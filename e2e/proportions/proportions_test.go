@@ -236,14 +236,12 @@ func TestTCP(t *testing.T) {
 	})
 	lab.Each(func(s *beside.Side) {
 		counts := map[string]int{}
-		// The client closes a tunnel by resetting it. Batches keep each HBONE
-		// connection below the limit for rapid resets.
-		for range samples / 100 {
-			client := s.Client().HTTP(beside.Authority, false)
-			for range 100 {
-				counts[backendOf(get(t, client, ""))]++
-				client.CloseIdleConnections()
-			}
+		// The client closes each tunnel by resetting it, all on one HBONE connection.
+		// That must not be mistaken for a rapid reset attack.
+		client := s.Client().HTTP(beside.Authority, false)
+		for range samples {
+			counts[backendOf(get(t, client, ""))]++
+			client.CloseIdleConnections()
 		}
 		check(t, s.Name, counts, shares{"a": 0.6, "b": 0.2, "c": 0.2})
 	})

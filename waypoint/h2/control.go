@@ -168,9 +168,15 @@ func (c *Conn) onRSTStream(h frameHeader, p []byte) error {
 		}
 		return c.spendControl(1, "RST_STREAM")
 	}
+	c.out.mu.Lock()
+	responded := s.send.sentData
+	c.out.mu.Unlock()
 	s.fail(&message.ResetError{Code: message.ResetCode(binary.BigEndian.Uint32(p)), Remote: true})
-	if c.client {
-		return nil // a server resets what this side asked for: nothing is gained by it
+	// A rapid reset attack needs a client that does not wait for responses. Healthy
+	// clients do reset streams that have delivered data: ztunnel does so when an
+	// application aborts a connection, and one HBONE connection carries many of those.
+	if c.client || responded {
+		return nil
 	}
 	return c.spendReset()
 }

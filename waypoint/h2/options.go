@@ -111,8 +111,9 @@ type Limits struct {
 	MaxContinuations int
 
 	// ResetBurst and ResetsPerSecond bound streams that are given up: RST_STREAM by the peer (CVE-2023-44487, "rapid reset")
-	// and streams that this side resets for the peer's fault (CVE-2025-8671, "MadeYouReset"). Each stream that completes
-	// allows one more. Defaults 500, Envoy's threshold for premature resets, and 50.
+	// and streams that this side resets for the peer's fault (CVE-2025-8671, "MadeYouReset"). A reset by the peer does not
+	// count once response data has been sent. Each stream that completes allows one more.
+	// Defaults 500, Envoy's threshold for premature resets, and 50.
 	ResetBurst      int
 	ResetsPerSecond int
 

@@ -98,6 +98,7 @@ type sendState struct {
 	credited bool   // the peer has given credit once
 
 	started  bool // the (final) head was written
+	sentData bool // at least one byte of the body was written
 	end      bool
 	inSpace  bool // waits in output.space or output.heads
 	waits    bool // with data, for the peer to take what came before it
@@ -348,6 +349,7 @@ func (s *Stream) write(p *pieces) (n int, err error) {
 		b := s.frame(int(k), frameData, 0)
 		b.b = p.appendTo(b.b, int(k))
 		s.send.window -= k
+		s.send.sentData = s.send.sentData || k > 0
 		o.window -= k
 		n += int(k)
 		if left -= int(k); left == 0 || k >= dribble {
@@ -399,6 +401,7 @@ func (s *Stream) place(before []byte, b message.Block, after []byte) (placed boo
 	o.place(k)
 	h.b = append(h.b, after...)
 	s.send.window -= n
+	s.send.sentData = true
 	o.window -= n
 	o.dataFrames.Add(1)
 	o.dirty()
