@@ -105,7 +105,7 @@ func build(o options) ([]byte, error) {
 			return nil, err
 		}
 		if slices.ContainsFunc(images, func(d descriptor) bool { return d.Platform.Architecture == arch }) {
-			return nil, fmt.Errorf("-binary: more than one binary is for linux/%s", arch)
+			return nil, fmt.Errorf("-binary: two binaries were given for linux/%s", arch)
 		}
 		image, archive, err := blobs.addImage(binary, arch, version, o)
 		if err != nil {

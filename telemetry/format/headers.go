@@ -44,7 +44,7 @@ var headerCommands = map[string]func(name string, f find) value{
 func header(p part, of func(name string) value) (value, error) {
 	name, alt, alternative := strings.Cut(strings.ToLower(p.arg), "?")
 	if !p.hasArg {
-		return nil, errors.New("requires a header name in parentheses")
+		return nil, errors.New("the operator requires a header name in parentheses")
 	}
 	if strings.Contains(alt, "?") {
 		return nil, fmt.Errorf("invalid argument %q: at most one alternative header is allowed", p.arg)

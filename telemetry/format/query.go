@@ -18,7 +18,7 @@ func queryOf(r *record) (query string, ok bool) {
 // write lines of its own into the log, as it can into Envoy's.
 func queryParam(p part, _ Options) (built, error) {
 	if p.arg == "" {
-		return built{}, errors.New("requires a query parameter name in parentheses")
+		return built{}, errors.New("the operator requires a query parameter name in parentheses")
 	}
 	name := p.arg
 	value := func(controls bool) operator {

@@ -42,7 +42,7 @@ func anyMetadataOperator(p part, o Options) (operator, error) {
 func metadataOperator(source telemetry.MetadataSource, arg string, o Options) (operator, error) {
 	path := strings.Split(arg, ":")
 	if arg == "" {
-		return nil, errors.New("requires a metadata namespace in parentheses")
+		return nil, errors.New("the operator requires a metadata namespace in parentheses")
 	}
 	namespace, path := path[0], path[1:]
 	if source == telemetry.MetadataRequest && namespace == telemetry.AuthzNamespace && (len(path) == 0 || path[0] == "reason") {
@@ -94,7 +94,7 @@ func filterStateOperator(p part, _ Options) (operator, error) {
 	f := strings.SplitN(p.arg, ":", 3)
 	key, form, field := f[0], "TYPED", ""
 	if key == "" {
-		return nil, errors.New("requires a filter state key in parentheses")
+		return nil, errors.New("the operator requires a filter state key in parentheses")
 	}
 	if len(f) > 1 {
 		form = f[1]

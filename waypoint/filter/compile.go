@@ -10,7 +10,7 @@ import (
 func As[M proto.Message](config proto.Message) (M, error) {
 	c, ok := config.(M)
 	if !ok {
-		return c, fmt.Errorf("configuration is a %T, not a %s", config, c.ProtoReflect().Descriptor().FullName())
+		return c, fmt.Errorf("the filter configuration has type %T instead of %s", config, c.ProtoReflect().Descriptor().FullName())
 	}
 	if v, ok := config.(interface{ Validate() error }); ok {
 		return c, v.Validate()

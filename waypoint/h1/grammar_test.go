@@ -63,8 +63,8 @@ func TestRequestHeads(t *testing.T) {
 
 		"GET HTTPS://b HTTP/1.1|Host:":       "https b /",
 		"GET http://b/c HTTP/1.1|Host: a@":   "refused 400: Host header is not a valid host[:port]",
-		"GET http:///c HTTP/1.1|Host: a":     "refused 400: the target's authority is not host[:port]",
-		"OPTIONS x HTTP/1.1|Host: a":         "refused 400: the target is neither a path nor an absolute URI",
+		"GET http:///c HTTP/1.1|Host: a":     "refused 400: the request URI's authority is not host[:port]",
+		"OPTIONS x HTTP/1.1|Host: a":         "refused 400: the request target is neither a path nor an absolute URI",
 		"CONNECT [::1]:1 HTTP/1.1|Host: a":   "[::1]:1",
 		"CONNECT [::1] HTTP/1.1|Host: a":     "refused 400: the target of CONNECT is not host:port",
 		"CONNECT u@a:1 HTTP/1.1|Host: a":     "refused 400: the target of CONNECT is not host:port",

@@ -133,13 +133,13 @@ func parseTarget(t string, h *message.Head) error {
 	scheme, rest, ok := strings.Cut(t, "://")
 	switch {
 	case !ok:
-		return malformed(http.StatusBadRequest, detailInvalidURL, "the target is neither a path nor an absolute URI")
+		return malformed(http.StatusBadRequest, detailInvalidURL, "the request target is neither a path nor an absolute URI")
 	case strings.EqualFold(scheme, "http"):
 		h.Scheme = "http"
 	case strings.EqualFold(scheme, "https"):
 		h.Scheme = "https"
 	default:
-		return malformed(http.StatusBadRequest, detailInvalidScheme, "the target's scheme is neither http nor https")
+		return malformed(http.StatusBadRequest, detailInvalidScheme, "the request URI's scheme is neither http nor https")
 	}
 	end := strings.IndexAny(rest, "/?#")
 	if end < 0 {
@@ -147,7 +147,7 @@ func parseTarget(t string, h *message.Head) error {
 	}
 	h.Authority, h.Path = rest[:end], rest[end:]
 	if !ValidAuthority(h.Authority) {
-		return malformed(http.StatusBadRequest, detailInvalidAuthority, "the target's authority is not host[:port]")
+		return malformed(http.StatusBadRequest, detailInvalidAuthority, "the request URI's authority is not host[:port]")
 	}
 	if h.Path == "" {
 		h.Path = "/"

@@ -25,7 +25,7 @@ func Network(o Options) filter.Compiler[filter.Network] {
 		New: func(name string, config proto.Message) (filter.Network, error) {
 			c, ok := config.(*networkv3.RBAC)
 			if !ok {
-				return nil, fmt.Errorf("configuration is a %T, not a network RBAC", config)
+				return nil, fmt.Errorf("expected a network RBAC filter configuration, but got %T", config)
 			}
 			compiled, err := rules.FromNetwork(c)
 			if err != nil {

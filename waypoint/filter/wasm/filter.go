@@ -45,7 +45,7 @@ func (h *host) compiler() filter.Compiler[filter.HTTP] {
 		New: func(name string, config proto.Message) (filter.HTTP, error) {
 			c, ok := config.(*httpv3.Wasm)
 			if !ok {
-				return nil, fmt.Errorf("configuration is a %T, not a Wasm", config)
+				return nil, fmt.Errorf("expected a Wasm filter configuration, but got %T", config)
 			}
 			f, err := h.compile(name, c.GetConfig())
 			if err == nil {
@@ -190,7 +190,7 @@ func Network() filter.Compiler[filter.Network] {
 		New: func(name string, config proto.Message) (filter.Network, error) {
 			c, ok := config.(*networkv3.Wasm)
 			if !ok {
-				return nil, fmt.Errorf("configuration is a %T, not a Wasm", config)
+				return nil, fmt.Errorf("expected a Wasm filter configuration, but got %T", config)
 			}
 			if !failsOpen(c.GetConfig()) {
 				return nil, fmt.Errorf("plugin %q: TCP Wasm plugins are not supported, and the failure policy is not FAIL_OPEN, so connections are rejected", called(name, c.GetConfig()))

@@ -230,7 +230,7 @@ func (c *compiler) label(s *stmt, atEnd bool) {
 	b.labels[s.label] = c.here()
 	for _, j := range b.gotos[s.label] {
 		if j.free < c.free && !atEnd {
-			c.failAt(j.line, "<goto %s> jumps into the scope of a local", s.label)
+			c.failAt(j.line, "<goto %s> jumps into the scope of a local variable", s.label)
 		}
 		c.patch(c.here(), j.pc)
 	}

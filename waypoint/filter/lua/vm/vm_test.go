@@ -110,7 +110,7 @@ func TestPrograms(t *testing.T) {
 		{"line endings", "\ufeff#!/bin/lua\r\nlocal s = [[\r\na\r\nb]]\r\nreturn #s, debug.getinfo(1).currentline", "3 5"},
 		{"log10", `return math.floor(math.log10(1000)), math.log10(1e15)`, "3 15"},
 		{"syntax error", `return loadstring("x = = 1", "=s")`, "nil s:1: unexpected symbol near '='"},
-		{"goto into a scope", `return loadstring("goto a; local x; ::a:: print(x)", "=s")`, "nil s:1: <goto a> jumps into the scope of a local"},
+		{"goto into a scope", `return loadstring("goto a; local x; ::a:: print(x)", "=s")`, "nil s:1: <goto a> jumps into the scope of a local variable"},
 		{"deep syntax", `return loadstring(("("):rep(1e4), "=s")`, "nil s:1: chunk has too many syntax levels near '('"},
 		{"long chain", `return loadstring("return a" .. ("+a"):rep(1e4), "=s")`, "nil s:1: function or expression too complex"},
 	} {
