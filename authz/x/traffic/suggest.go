@@ -19,8 +19,8 @@ type Suggestion struct {
 	// Mesh is optional. With it, each policy is written for the proxy that will
 	// enforce it.
 	Mesh *manifest.Set
-	// Least is how often a request must occur to be allowed. Zero allows all requests
-	// and lists the rare ones.
+	// Least is how often a request must occur to be allowed. Zero derives a threshold
+	// from the traffic, and still allows the rare requests of identified clients.
 	Least int
 	// LeftOut counts the skipped requests by reason.
 	LeftOut map[string]int
@@ -232,9 +232,10 @@ type Policy struct {
 	// PodsOpen is true if the policy targets a waypoint and no policy was generated
 	// for the pods, because the input does not have the Service.
 	PodsOpen bool `json:"podsOpen,omitempty"`
-	// Rare lists infrequent requests. The rules allow them only if RareAllowed is true.
+	// Rare lists the infrequent requests that were omitted, and RareAllowed those
+	// that the rules allow.
 	Rare        []Evidence `json:"rare,omitempty"`
-	RareAllowed bool       `json:"rareAllowed,omitempty"`
+	RareAllowed []Evidence `json:"rareAllowed,omitempty"`
 	// DryRun adds the istio.io/dry-run annotation.
 	DryRun bool `json:"dryRun,omitempty"`
 }
@@ -284,6 +285,10 @@ func (s *Suggestion) Policies() []Policy {
 	return out
 }
 
+// maxRareKinds is how many different rare requests one client is allowed. A batch
+// job has a few, and a scanner has hundreds.
+const maxRareKinds = 20
+
 func (s *Suggestion) policy(to destination, all map[seen]int) Policy {
 	p := Policy{Service: to.Object, For: manifest.ObjectName(to.Object), Pods: to.pods}
 	for _, n := range all {
@@ -293,13 +298,23 @@ func (s *Suggestion) policy(to destination, all map[seen]int) Policy {
 	if least == 0 && p.Requests >= 30 {
 		least = max(3, min(p.Requests/1000, 10))
 	}
+	rareKinds := map[string]int{}
+	for k, n := range all {
+		if n < least {
+			rareKinds[k.client]++
+		}
+	}
 	clients := map[string]map[seen]int{}
 	for _, k := range slices.SortedFunc(maps.Keys(all), compareSeen) {
 		if all[k] < least {
-			p.Rare = append(p.Rare, Evidence{k.client, k.method, k.path, all[k]})
-			if p.RareAllowed = s.Least == 0; !p.RareAllowed {
+			// A rare request may come from a monthly job. It is allowed unless the rule
+			// would admit every client, or the client looks like a scanner.
+			e := Evidence{k.client, k.method, k.path, all[k]}
+			if s.Least > 0 || k.client == "" || rareKinds[k.client] > maxRareKinds {
+				p.Rare = append(p.Rare, e)
 				continue
 			}
+			p.RareAllowed = append(p.RareAllowed, e)
 		}
 		if clients[k.client] == nil {
 			clients[k.client] = map[seen]int{}

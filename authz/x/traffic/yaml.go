@@ -79,10 +79,14 @@ func (p *Policy) write(b *strings.Builder) {
 	if p.PodsOpen {
 		b.WriteString("# Clients can still call the pods directly. Pass the Service with -f to also get a policy for the pods.\n")
 	}
-	for i, e := range p.Rare {
-		if i == 0 && p.RareAllowed {
+	for i, e := range p.RareAllowed {
+		if i == 0 {
 			b.WriteString("# These requests are allowed but rare. Check that they are legitimate:\n")
-		} else if i == 0 {
+		}
+		fmt.Fprintf(b, "#   %s: %s\n", requests(e.Requests), e)
+	}
+	for i, e := range p.Rare {
+		if i == 0 {
 			b.WriteString("# Omitted because they are too rare:\n")
 		}
 		if i == rareShown {

@@ -26,7 +26,7 @@ func suggestCommand() *cobra.Command {
 
 Numbers and other IDs in paths become {*}, as do segments with many different
 values. Requests that were denied or not found are omitted. Rare requests are
-allowed and listed in comments.
+listed in comments, and allowed if their client has an identity and few of them.
 
 If you pass the mesh's manifests with -f, each policy is written for the proxy
 that will enforce it. A Service with a waypoint gets a second policy that stops
