@@ -184,7 +184,7 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 					}
 					defer func() { _ = resp.Body.Close() }()
 					// A response that has begun can only be reset.
-					if _, err := io.Copy(io.Discard, resp.Body); resp.StatusCode == 503 || resp.StatusCode == 200 && err != nil {
+					if _, err := io.Copy(io.Discard, resp.Body); resp.StatusCode == http.StatusServiceUnavailable || resp.StatusCode == http.StatusOK && err != nil {
 						failed.Add(1)
 					} else {
 						t.Errorf("got status %d, want 503 or no response", resp.StatusCode)

@@ -63,7 +63,8 @@ func openHTTP1(request, headers string, want int) func(*client, int) (*session, 
 		_, _ = fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: service\r\nX-Id: %s\r\n%s\r\n", request, s.id, headers)
 		resp, err := http.ReadResponse(s.r, nil)
 		if err != nil {
-			return s.end(), denied
+			s.end()
+			return nil, denied
 		}
 		defer func() { _ = resp.Body.Close() }()
 		if resp.StatusCode != want {
@@ -114,17 +115,17 @@ func admissionOf(resp *http.Response) admission {
 // checked returns s if it works.
 func (s *session) checked() (*session, admission) {
 	if s.echo() != nil {
-		return s.end(), denied
+		s.end()
+		return nil, denied
 	}
 	return s, admitted
 }
 
-// end closes s, which may be nil. It always returns nil.
-func (s *session) end() *session {
+// end closes s, which may be nil.
+func (s *session) end() {
 	if s != nil {
 		s.close()
 	}
-	return nil
 }
 
 // echo sends a line and reads it back. It completes a request that is awaiting

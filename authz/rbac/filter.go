@@ -217,6 +217,6 @@ func (f *Filter) noteAudit(field string, a *Audit) {
 		f.Notes = append(f.Notes, fmt.Sprintf("%s: optional audit logger %s is not supported", field, name))
 	}
 	if !a.Stdout || !a.OnDeny && !a.OnAllow {
-		f.Notes = append(f.Notes, field+": has no effect unless both an audit condition and a logger are set")
+		f.Notes = append(f.Notes, field+": audit logging has no effect unless both a condition and a logger are set")
 	}
 }

@@ -235,7 +235,7 @@ func TestNamesOfATree(t *testing.T) {
 func TestRulesThatDoNotCompile(t *testing.T) {
 	nameless := allowIf(`"@type": envoy.type.matcher.v3.HttpRequestHeaderMatchInput`, `value_match: {exact: a}`)
 	for _, field := range []string{"matcher", "shadow_matcher"} {
-		if err := errOf(compileBlock(t, block{"http filter:\n", field + ": " + nameless})); err == nil || !strings.Contains(err.Error(), `header "": empty name`) {
+		if err := errOf(compileBlock(t, block{"http filter:\n", field + ": " + nameless})); err == nil || !strings.Contains(err.Error(), `header "": the name is empty`) {
 			t.Errorf("%s: %v", field, err)
 		}
 	}

@@ -38,7 +38,7 @@ func TestIndex(t *testing.T) {
 			t.Errorf("config %+v", c)
 		}
 	}
-	if err := run([]string{"-binary", amd64, "-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""}, ""); err == nil || !strings.Contains(err.Error(), "more than one binary is for "+
+	if err := run([]string{"-binary", amd64, "-binary", amd64, "-tag", "a/b:1", "-out", out, "-ca", ""}, ""); err == nil || !strings.Contains(err.Error(), "two binaries were given for "+
 		"linux/amd64") {
 		t.Errorf("error %v", err)
 	}

@@ -59,7 +59,7 @@ func (m mapping) ConvertToNative(t reflect.Type) (any, error) {
 	if w, ok := m.finder.(whole); ok && t == jsonValue {
 		return structpb.NewStructValue(w.structure()), nil
 	}
-	return nil, errors.New("attributes cannot be converted to a native Go value")
+	return nil, errors.New("CEL attributes cannot be converted to a Go value")
 }
 
 func (m mapping) ConvertToType(t ref.Type) ref.Val {

@@ -94,7 +94,7 @@ func addHeader(h *corev3.HeaderValue, o Options, add func(name, value string)) e
 	return nil
 }
 
-var errNoDialer = errors.New("no dialer is configured for collectors")
+var errNoDialer = errors.New("cannot connect to the collector because no dialer is configured")
 
 // NewFor posts to uri, a path or a full URI, of a cluster. host is the Host header; "": the URI's, or else the cluster's ([Host]).
 func NewFor(cluster, uri, host string, o Options) (*Client, error) {

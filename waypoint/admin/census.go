@@ -57,7 +57,7 @@ func (s *Server) census() *census {
 func (c *census) write(w http.ResponseWriter) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	line := func(format string, args ...any) { _, _ = fmt.Fprintf(t, format+"\n", args...) }
-	line("fields set in the active configuration, by class:")
+	line("fields set in the active configuration, by level of support (class):")
 	for class := fields.Honoured; class <= fields.Refused; class++ {
 		line("  %s\t%d", class, c.Counts[class.String()])
 	}

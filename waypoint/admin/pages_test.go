@@ -314,7 +314,7 @@ func TestSeries(t *testing.T) {
 func TestCensus(t *testing.T) {
 	w := newWorld(t) // without filters and routes compiled, chains are refused: a long report
 	got := w.get("/census")
-	for _, want := range []string{"fields set in the active configuration, by class:", "honoured", "parts that fail closed: ", "Listener main_internal, filter chain", "env FOO"} {
+	for _, want := range []string{"fields set in the active configuration, by level of support (class):", "honoured", "parts that fail closed: ", "Listener main_internal, filter chain", "env FOO"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("no %q in\n%s", want, got)
 		}

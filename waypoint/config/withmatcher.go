@@ -70,7 +70,7 @@ func (c *chainCompiler) nameTableEntry(e extension) string {
 func (c *chainCompiler) routeMatcher(name string, m *matchingv3.ExtensionWithMatcherPerRoute) (any, error) {
 	innerType, ok := strings.CutPrefix(c.named[name], wrappedFilter)
 	if !ok {
-		return nil, errors.New("the filter is not an ExtensionWithMatcher")
+		return nil, errors.New("expected an ExtensionWithMatcher filter configuration")
 	}
 	if m.GetXdsMatcher() == nil {
 		return filter.Switch(true), nil

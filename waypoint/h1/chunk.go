@@ -106,7 +106,7 @@ func (d *chunks) afterDigits(c byte) error {
 		d.state = inPadding // old servers fill the size up to a fixed width
 	case space(c):
 		// RFC 9112, 7.1.1 has it as "bad white space" before a semicolon; parsers differ, and no client sends it.
-		return bad("white space after a chunk size")
+		return bad("invalid whitespace after a chunk size")
 	default:
 		return bad("a chunk size is not hexadecimal")
 	}
@@ -115,7 +115,7 @@ func (d *chunks) afterDigits(c byte) error {
 
 func (d *chunks) endLine(c byte) error {
 	if c != '\n' {
-		return bad("a bare CR in a chunk-size line")
+		return bad("chunk-size line has a CR without an LF")
 	}
 	if d.left == 0 {
 		d.state = inTrailers

@@ -88,17 +88,17 @@ func (c *collected) frameResponse(h *message.Head, fr *framing, q asked) error {
 		fr.kind, fr.length, fr.keepAlive = raw, 0, false
 	case q.connect && s >= 200 && s < 300:
 		if fr.kind == chunked {
-			return malformed(http.StatusBadRequest, detailTransferEncoding, "Transfer-Encoding in a response to CONNECT")
+			return malformed(http.StatusBadRequest, detailTransferEncoding, "Transfer-Encoding is not allowed in a response to CONNECT")
 		}
 		h.Fields.Del(header.ContentLength) // without meaning here (RFC 9110, 9.3.6)
 		fr.kind, fr.length, fr.keepAlive = raw, 0, false
 	case s < 200 || s == 204:
 		// Envoy's strict_1xx_and_204_response_headers: a zero length is harmless, anything else is another message's body.
 		if fr.kind == chunked {
-			return malformed(http.StatusBadRequest, detailTENotAllowed, "Transfer-Encoding in a 1xx or 204 response")
+			return malformed(http.StatusBadRequest, detailTENotAllowed, "Transfer-Encoding is not allowed in a 1xx or 204 response")
 		}
 		if fr.length > 0 {
-			return malformed(http.StatusBadRequest, detailLengthNotAllowed, "Content-Length in a 1xx or 204 response")
+			return malformed(http.StatusBadRequest, detailLengthNotAllowed, "Content-Length is not allowed in a 1xx or 204 response")
 		}
 		h.Fields.Del(header.ContentLength)
 		fr.kind, fr.length = noBody, 0

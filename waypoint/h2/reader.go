@@ -260,7 +260,7 @@ func (c *Conn) beginData(h frameHeader, p []byte) (int, error) {
 	data := h.length
 	if h.has(flagPadded) {
 		if h.length == 0 {
-			return 0, connError(message.FrameSizeError, "padded DATA without a pad length")
+			return 0, connError(message.FrameSizeError, "padded DATA frame has no pad length")
 		}
 		if len(p) == 0 {
 			return 0, nil

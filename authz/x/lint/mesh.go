@@ -367,8 +367,8 @@ func (l *linter) httpOnTCP(p *policy, s *istio.Service) {
 				"declare it (appProtocol: http); otherwise allow the port in a separate rule without HTTP attributes")
 		} else {
 			l.report(p, "l7-on-tcp-port", field, fmt.Sprintf("%s; on that port the rule is enforced without this "+
-				"condition and %s", on, map[bool]string{true: "denies every connection", false: "can match connections " +
-				"regardless of it"}[p.denies() && len(a.Tests) == 1]),
+				"condition and %s", on, map[bool]string{true: "denies every connection", false: "can match more " +
+				"connections than intended"}[p.denies() && len(a.Tests) == 1]),
 				"limit the rule to the Service's HTTP ports with the ports field, or declare the port as HTTP "+
 					"(appProtocol: http) if it serves HTTP")
 		}

@@ -147,7 +147,7 @@ func TestRandomMeshes(t *testing.T) {
 			target, q := randomRequest(r)
 			before, after := decide(t, judges[0], target, q), decide(t, judges[len(judges)-1], target, q)
 			fail := func(problem string) {
-				t.Fatalf("seed %d, %s, %v: %s (%s before, %s after)\n%s", seed, target, &q, problem, before, after, text[strings.Index(text, "apiVersion: security"):])
+				t.Fatalf("seed %d, %s, %v: %s (%s before, %s after)\n%s", seed, target, &q, problem, before, after, text)
 			}
 			for i, j := range judges {
 				if before == way.Deny && decide(t, j, target, q) != way.Deny {

@@ -16,6 +16,7 @@ package decompressor
 
 import (
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -109,7 +110,7 @@ func (f *httpFilter) Response(x *filter.Exchange) { f.decompress(x, &x.Response.
 // decompress replaces the body of the current message, whose headers are fields,
 // if the filter applies to it.
 func (f *httpFilter) decompress(x *filter.Exchange, fields *header.Fields, d *direction) {
-	if !x.HasBody() || x.Request.Upgrade != "" || x.Request.Method == "CONNECT" {
+	if !x.HasBody() || x.Request.Upgrade != "" || x.Request.Method == http.MethodConnect {
 		return
 	}
 	codings := tokens(fields, "content-encoding")

@@ -175,7 +175,7 @@ func (p *plugin) add() error {
 func (p *plugin) addLocked() (*instance, error) {
 	select {
 	case <-p.over:
-		return nil, errors.New("plugin is no longer in use")
+		return nil, errors.New("the Wasm plugin was removed from the configuration")
 	default:
 	}
 	// Starting may take seconds, so queued requests share the result of a failure.

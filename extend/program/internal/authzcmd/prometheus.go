@@ -17,8 +17,8 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/observe"
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
+	"github.com/gowaypoint/gowaypoint/extend/program/internal/observe"
 )
 
 // prometheusFlags are the flags of the commands that query Prometheus.

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/observe"
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
 	"github.com/gowaypoint/gowaypoint/extend/program/internal/complete"
+	"github.com/gowaypoint/gowaypoint/extend/program/internal/observe"
 )
 
 // readyRun is one run of "waypoint authz ready".

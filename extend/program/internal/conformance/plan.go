@@ -212,7 +212,7 @@ func (p *Plan) add(set *manifest.Set, target *manifest.Target, name string, o *O
 	can = append(can, connections...)
 	chosen := choose(can, o.Limit)
 	if more := len(can) - len(chosen); more > 0 && o.Only == "" {
-		p.leaveOut(name, "they test the same rules as other requests; raise --limit to include them", more)
+		p.leaveOut(name, "other requests already test the same rules; raise --limit to include them", more)
 	}
 	for _, d := range chosen {
 		p.Requests = append(p.Requests, d.Request)

@@ -91,7 +91,7 @@ func (f *Found) maker(pod *object) (maker *object, path []string, err error) {
 		}
 	}
 	return nil, nil, fmt.Errorf("cannot find the pod template of %s %s: add the label %s to its pods yourself and "+
-		"run the command without --for all",
+		"run the command again with --for=service",
 		at.Kind, at.Metadata.Name, useWaypoint)
 }
 

@@ -32,7 +32,7 @@ func (m *module) rewrite(r *reader) ([]byte, error) {
 		out = append(binary.AppendUvarint(out, uint64(len(body))), body...)
 	}
 	if len(r.b) > 0 {
-		return nil, errors.New("unexpected data after the last entry")
+		return nil, errors.New("unexpected data at the end of a module section")
 	}
 	getSlices := slices.Concat([]byte{opGlobalGet}, slicesLeft)
 	rest := slices.Concat(
@@ -63,7 +63,7 @@ func (f *function) rewrite(body []byte, index uint32) ([]byte, error) {
 	declared := body[:len(body)-len(r.b)]
 	shape := f.shape[index]
 	if locals > 50_000 || uint64(shape) >= uint64(len(f.params)) {
-		return nil, errors.New("too many locals or unknown local type")
+		return nil, errors.New("a function has too many local variables, or one of an unknown type")
 	}
 	f.length = f.params[shape] + uint32(locals)
 	code := r.b

@@ -199,7 +199,7 @@ func (m *module) section(id byte, body []byte) ([]byte, error) {
 		return body, nil
 	}
 	if r.err == nil && len(r.b) > 0 {
-		r.fail(errors.New("unexpected data after the last entry"))
+		r.fail(errors.New("unexpected data at the end of a module section"))
 	}
 	return out, r.err
 }
@@ -240,7 +240,7 @@ func (m *module) clampTables(r *reader) []byte {
 func (m *module) readTypes(r *reader) {
 	for n := r.u32(); n > 0 && r.err == nil; n-- {
 		if r.byte() != 0x60 {
-			r.fail(errors.New("type is not a function type"))
+			r.fail(errors.New("the module's type section has an entry that is not a function type"))
 			return
 		}
 		params := r.u32()

@@ -1,8 +1,6 @@
 // Package observe reads a mesh's callers from Istio's standard metrics in
 // Prometheus, and decides whether that history shows that policies are safe to
 // enforce.
-//
-// It is not stable: see docs/reference/compatibility.md.
 package observe
 
 import (
