@@ -77,6 +77,8 @@ func TestManifestsOfACluster(t *testing.T) {
 	for _, m := range fromPages.FindAllStringSubmatch(string(page), -1) {
 		started[m[1]] = m[2]
 	}
+	// The page binds the waypoint with kubectl, so the demo supplies its own.
+	delete(started, "waypoint.yaml")
 	if len(started) != 2 {
 		t.Fatalf("the page has %d files", len(started))
 	}
