@@ -97,7 +97,7 @@ var notHonoured = map[string]struct {
 	"ISTIO_BOOTSTRAP":                         {"", true, "gowaypoint does not use an Envoy bootstrap configuration"},
 	"ISTIO_BOOTSTRAP_OVERRIDE":                {"", true, "gowaypoint does not use an Envoy bootstrap configuration"},
 	"CLOUD_PLATFORM":                          {"none", false, "cloud metadata servers are not queried; istiod derives the locality from the node's labels"},
-	"TOKEN_AUDIENCES":                         {"", false, "the mounted token is sent unchanged"},
+	"TOKEN_AUDIENCES":                         {"", false, "token exchange is not supported; the service account token is sent to the CA as is"},
 	"PILOT_AGENT_MERGE_ENVOY_STATS":           {"true", false, "port 15020 always serves all metrics"},
 	"ENVOY_SKIP_DEPRECATED_LOGS":              {"", false, "gowaypoint logs no deprecation warnings; unsupported fields are listed at /census"},
 	"ENVOY_SECURE_METRICS_PORT":               {"0", true, "the mTLS metrics port is not supported; scrape port 15090 instead"},

@@ -56,7 +56,7 @@ func Decide(chain authz.Chain, readings ...*authz.Request) Verdict {
 			}
 			if i > 0 {
 				path, _, _ := strings.Cut(r.Path, "?")
-				out.Reason = fmt.Sprintf("the path can also be interpreted as %q: %s", path, out.Reason)
+				out.Reason = fmt.Sprintf("the application may also interpret the path as %q: %s", path, out.Reason)
 			}
 			return out
 		}

@@ -99,7 +99,7 @@ func missed(reasons []authz.Reason) string {
 		r := &reasons[i]
 		if r.AnyOf != nil {
 			least := slices.MinFunc(r.AnyOf, func(a, b []authz.Reason) int { return len(a) - len(b) })
-			parts = append(parts, missed(least)+" (the rule has other alternatives, which did not match either)")
+			parts = append(parts, missed(least)+" (the rule's other from and to entries did not match either)")
 			continue
 		}
 		name, got, wanted := values(r)

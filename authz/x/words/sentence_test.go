@@ -69,7 +69,7 @@ func TestSentence(t *testing.T) {
 		{"another's name", authz.Deny, []authz.Policy{{Name: "mine", Permissions: []authz.Clause{method("POST")}, Principals: []authz.Clause{authz.Always{}}}}, 100,
 			`DENY policy mine matched: method is "POST"`},
 		{"a choice", authz.Allow, []authz.Policy{policy("c", 0, authz.Or{authz.And{method("GET"), path(authz.Exact("/x"))}, team("red")})}, 100,
-			`no ALLOW policy matched: closest rule is shop/c rules[0]: header x-team is "red\nblue", expected "red" (the rule has other alternatives, which did not match either)`},
+			`no ALLOW policy matched: closest rule is shop/c rules[0]: header x-team is "red\nblue", expected "red" (the rule's other from and to entries did not match either)`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			set, err := authz.Compile(c.action, c.policies)

@@ -196,7 +196,7 @@ func (c *call) checkScope(t *vm.Thread) *call {
 // checkUnsent raises an error if the headers have already been sent on.
 func (c *call) checkUnsent(t *vm.Thread, action string) {
 	if c.pending != nil {
-		t.Errorf("cannot %s after the headers have been sent on", action)
+		t.Errorf("cannot %s after the headers have been forwarded", action)
 	}
 }
 

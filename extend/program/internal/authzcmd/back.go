@@ -145,7 +145,7 @@ func (r *recovered) write(w io.Writer) error {
 		return r.writeComment(w)
 	}
 	if r.TCP {
-		fmt.Fprintln(w, "# The policy was found only in TCP chains, so any HTTP conditions are missing.")
+		fmt.Fprintln(w, "# This policy was rebuilt from TCP filters, so any HTTP conditions of the original are missing.")
 	}
 	object, err := r.object()
 	if err != nil {

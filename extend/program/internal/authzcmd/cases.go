@@ -71,8 +71,7 @@ Exit codes: 0 if all cases pass, 1 if a case fails or coverage is below
 	c.Flags().StringVar(&r.mode, "path-normalization", "", modeHelp)
 	c.Flags().StringVar(&r.pods, "pods", "", podsHelp)
 	c.Flags().StringVar(&r.junit, "junit", "", "write the results to this file as JUnit XML")
-	c.Flags().Float64Var(&r.minCoverage, "min-coverage", 0, "fail if the cases cover less than this percentage of "+
-		"the rule alternatives")
+	c.Flags().Float64Var(&r.minCoverage, "min-coverage", 0, "fail if the cases cover less than this percentage of the rules' from and to combinations")
 	return c
 }
 

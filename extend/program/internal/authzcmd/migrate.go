@@ -173,7 +173,7 @@ func migrationSteps(plan *migrate.Plan, directory string) (steps []migrationStep
 		apply := kubectl("apply", "-f", filepath.ToSlash(filepath.Join(directory, f.Name)))
 		switch f.Kind {
 		case migrate.WaypointFile:
-			add("Deploy the waypoint with its policies.", apply,
+			add("Create the waypoint and the policies that it will enforce.", apply,
 				kubectl("wait", "-n", namespace, "--for=condition=Programmed", "gateway/"+plan.Waypoint),
 				kubectl("rollout", "status", "-n", namespace, "deployment/"+plan.Waypoint))
 		case migrate.ZtunnelFile:
