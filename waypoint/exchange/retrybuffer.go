@@ -41,10 +41,9 @@ func (b *requestBody) discard() {
 }
 
 // endRetries frees the retry buffer when the response begins, because the
-// response may stream for a long time.
+// response may stream for a long time. It applies only to a pumped body.
 func (b *requestBody) endRetries() {
 	switch {
-	case !b.pumped:
 	case b.pumping():
 		b.answered.Store(true)
 	case b.held > 0:

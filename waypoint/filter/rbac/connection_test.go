@@ -120,7 +120,7 @@ func TestCountersOfConnections(t *testing.T) {
 
 func TestNetworkFilterOfAnotherMessage(t *testing.T) {
 	_, err := rbac.Network(rbac.Options{Stats: metrics.NewStats()}).New("n", &httpv3.RBAC{})
-	if err == nil || !strings.HasSuffix(err.Error(), "not a network RBAC") {
+	if err == nil || !strings.HasPrefix(err.Error(), "expected a network RBAC filter") {
 		t.Errorf("error %v", err)
 	}
 }
