@@ -120,7 +120,7 @@ func (s *Set) missing(o istio.Object) error {
 	}
 	if read := (istio.Object{Kind: o.Kind, Namespace: "default", Name: o.Name}); len(s.Kustomized) > 0 && s.service(read) != nil {
 		return fmt.Errorf("%s is not in the input, but %s is, and a kustomization may change its namespace; pass the "+
-			"directory of that kustomization so that it is built", ObjectName(o), ObjectName(read))
+			"directory of that kustomization so that the kustomization is built", ObjectName(o), ObjectName(read))
 	}
 	if s.Unnamed(o.Kind, o.Name) {
 		return fmt.Errorf("%s is not in the input, but a resource with that name and no namespace is; use -n %s to "+
@@ -138,7 +138,7 @@ func (s *Set) noTarget() error {
 	if err := s.misspelt(); err != nil {
 		return err
 	}
-	text := "no waypoint enforces these policies because none targets a Service, ServiceEntry or Gateway:"
+	text := "no waypoint enforces these policies because they do not target a Service, ServiceEntry or Gateway:"
 	for i := range s.Policies {
 		p := &s.Policies[i]
 		why := "has no selector or targetRefs, so it applies to its whole namespace"
@@ -370,7 +370,7 @@ func (s *Set) waypointOf(t *Target, chosen string) (istio.Object, error) {
 	if svc := s.service(t.Object); svc != nil {
 		if svc.Waypoint == nil && !svc.WaypointUnknown {
 			t.Notes = append(t.Notes, fmt.Sprintf("%s does not use a waypoint, so these policies are not enforced "+
-				"for it; label it or its Namespace with %s",
+				"for it; add this label to the resource or its Namespace: %s",
 				ObjectName(t.Object), labelUseWaypoint))
 			return istio.Object{}, nil
 		}
@@ -444,8 +444,8 @@ func (s *Set) Providers(t *Target) (notes []string) {
 		}
 	}
 	if len(names) > 0 {
-		notes = append(notes, fmt.Sprintf("the input has no MeshConfig; assuming that it defines the extension "+
-			"provider %s", strings.Join(names, ", ")))
+		notes = append(notes, fmt.Sprintf("the input has no MeshConfig; assuming that the mesh defines the "+
+			"extension provider %s", strings.Join(names, ", ")))
 	}
 	return notes
 }

@@ -128,8 +128,8 @@ func loadVersions(paths []string, o Options, folder string) ([]Version, error) {
 			done[f] = true
 		}
 		if out = append(out, Version{Folder: first, Set: set}); len(out) > mostVersions {
-			return nil, errors.New("the input has more than 30 variants of the same resources; run the command on " +
-				"each directory separately")
+			return nil, errors.New("the input has more than 30 overlays or environments that define the same " +
+				"resources; run the command on each directory separately")
 		}
 	}
 }
@@ -142,7 +142,8 @@ type UnknownVersion struct {
 }
 
 func (e *UnknownVersion) Error() string {
-	return "no variant of the input is defined in " + e.Folder + "; variants exist in:\n  " + strings.Join(e.Known, "\n  ")
+	return "the input has no overlay or environment in " + e.Folder + "; " +
+		"choose one of these with --variant:\n  " + strings.Join(e.Known, "\n  ")
 }
 
 // versions is what is known of folders with different versions.

@@ -58,7 +58,8 @@ func (p *planner) noteUnenforced(s source, covered []*service) {
 	hasGateway := slices.ContainsFunc(p.before.Mesh.Gateways, func(g istio.Gateway) bool { return g.Namespace == p.Namespace && !g.IsWaypoint() }) ||
 		slices.ContainsFunc(p.before.Workloads(p.Namespace), func(w *istio.Workload) bool { return w.Gateway })
 	if hasGateway && len(s.selector.GetMatchLabels()) == 0 {
-		p.limitation("%s also applies to the gateways in the namespace; write a policy for them before you apply any file", s)
+		p.limitation("%s also applies to the gateways in the namespace; write a policy for those gateways before "+
+			"you apply the generated files", s)
 	}
 	if len(covered) == 0 || s.policy == nil {
 		return

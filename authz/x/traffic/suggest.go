@@ -54,7 +54,7 @@ const maxSeen = 200_000
 const (
 	turnedAway   = "the request was rejected or denied when it was logged (400, 401, 403, 404 or 405)"
 	noService    = "the log does not identify a destination Service; specify it with --for"
-	nameless     = "the client had no identity, so a rule for it would allow all clients"
+	nameless     = "the client had no identity, so a rule for that client would allow all clients"
 	ofClient     = "the entry is from the client's proxy, which does not log its own identity; use the destination's log"
 	unwritable   = "the path, method or client cannot be expressed in a policy"
 	notInInput   = "the destination is an external host or a pod; pass its ServiceEntry, or its Service and workload, with -f"

@@ -144,7 +144,8 @@ func (p *Policy) annotations() string {
 	if slices.ContainsFunc(p.Rules, func(r Rule) bool {
 		return slices.ContainsFunc(r.Operations, func(o Operation) bool { return len(o.NotPaths) > 0 })
 	}) {
-		rules, reasons = append(rules, "path-bypass"), append(reasons, "notPaths lists paths that only other clients requested")
+		rules, reasons = append(rules, "path-bypass"), append(reasons, "notPaths excludes paths that the log shows "+
+			"only for other clients")
 	}
 	if p.Waypoint != "" && len(p.Rules) > 1 {
 		rules, reasons = append(rules, "selector-behind-waypoint"), append(reasons, "these clients bypass the waypoint")

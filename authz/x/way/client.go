@@ -68,7 +68,7 @@ func clientOf(set *manifest.Set, called istio.Object, identity string) client {
 		}
 	}
 	if len(modes) == 0 && manifest.IsGatewayAccount(account) {
-		return ofGateway("an ingress gateway (judging by its name)")
+		return ofGateway("an ingress gateway (assumed from its name)")
 	}
 	if len(modes) != 1 {
 		return client{}

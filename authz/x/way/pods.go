@@ -41,8 +41,8 @@ func (f *finder) workloadWaypoint(w *istio.Workload) []Proxy {
 	}
 	switch g := f.set.Gateway(at.Namespace, at.Name); {
 	case g == nil && w.Labels["istio.io/use-waypoint"] != "" && (f.set.Mesh.Partial || !f.set.HasNamespace(at.Namespace)):
-		f.note("assuming that waypoint %s/%s handles workload traffic, because the pods' label refers to it and it "+
-			"is not in the input", at.Namespace, at.Name)
+		f.note("assuming that waypoint %s/%s handles workload traffic, because the pods' label names that waypoint "+
+			"and its Gateway is not in the input", at.Namespace, at.Name)
 	case g == nil || !g.IsWaypoint() || !g.Takes("workload"):
 		return nil
 	}

@@ -73,7 +73,7 @@ func (c Coverage) String() string {
 		"tested in isolation",
 		c.Requests, c.Matched, c.Alternatives, c.Isolated, c.Clauses)
 	if c.Truncated {
-		s += "; the search was cut short"
+		s += "; the search stopped at the request limit"
 	}
 	return s
 }

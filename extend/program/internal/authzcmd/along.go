@@ -248,7 +248,7 @@ func one(all []answered, differ bool) *result {
 			"plane mode with --pods ambient or --pods sidecar")
 	case len(all) > 1:
 		out.Notes = append(out.Notes, fmt.Sprintf("the input does not show which proxies enforce the policies, but "+
-			"the decision is the same in all %d cases", len(all)))
+			"the decision is the same for all %d possible setups", len(all)))
 	}
 	return &out
 }

@@ -138,8 +138,8 @@ func (r *recovered) write(w io.Writer) error {
 	}
 	fmt.Fprintf(w, "# From %s\n", strings.Join(names, "\n#  and "))
 	if len(r.other) > 0 {
-		fmt.Fprintf(w, "# The policy has different rules in these chains, possibly because it changed between "+
-			"pushes: %s\n", strings.Join(r.other, ", "))
+		fmt.Fprintf(w, "# The policy has different rules in these filter chains, possibly because the policy "+
+			"changed between xDS pushes: %s\n", strings.Join(r.other, ", "))
 	}
 	if r.Problem != "" {
 		return r.writeComment(w)

@@ -71,7 +71,8 @@ Exit codes: 0 if all cases pass, 1 if a case fails or coverage is below
 	c.Flags().StringVar(&r.mode, "path-normalization", "", modeHelp)
 	c.Flags().StringVar(&r.pods, "pods", "", podsHelp)
 	c.Flags().StringVar(&r.junit, "junit", "", "write the results to this file as JUnit XML")
-	c.Flags().Float64Var(&r.minCoverage, "min-coverage", 0, "fail if the cases cover less than this percentage of the rules' from and to combinations")
+	c.Flags().Float64Var(&r.minCoverage, "min-coverage", 0, "fail if coverage is below this percentage; each "+
+		"pairing of a 'from' and a 'to' entry in a rule counts once")
 	return c
 }
 

@@ -83,13 +83,13 @@ func (q *question) each(cmd *cobra.Command, versions []manifest.Version) error {
 		if errs[0] != nil {
 			return errs[0]
 		}
-		results[0].Notes = append(results[0].Notes, fmt.Sprintf("the input has %d variants, and the decision is the "+
-			"same for all of them", len(versions)))
+		results[0].Notes = append(results[0].Notes, fmt.Sprintf("the input has %d overlays or environments, and "+
+			"the decision is the same for all of them", len(versions)))
 		return results[0].finish(cmd, q.output, writeCheck)
 	}
 	if q.output == "json" {
-		return errors.New("the decision differs between the variants of the input; -o json requires you to choose " +
-			"one with --variant")
+		return errors.New("the decision differs between the input's overlays or environments; -o json requires you " +
+			"to choose one with --variant")
 	}
 	codes := map[int]bool{}
 	for i, v := range versions {

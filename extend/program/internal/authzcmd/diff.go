@@ -180,8 +180,8 @@ func (r *diffRun) pairs(cmd *cobra.Command, sides [2][]manifest.Version) []versi
 			at := slices.IndexFunc(other, func(o manifest.Version) bool { return within(1-i, o) == within(i, v) })
 			if at >= 0 && i == 1 || at < 0 && len(other) > 1 {
 				if at < 0 && len(side) > 1 {
-					fmt.Fprintf(cmd.ErrOrStderr(), "note: variant %s exists in only one of the two inputs and was "+
-						"not compared\n", v.Folder)
+					fmt.Fprintf(cmd.ErrOrStderr(), "note: overlay or environment %s exists in only one of the two "+
+						"inputs and was not compared\n", v.Folder)
 				}
 				continue // it is there, or comes with each of the other's
 			}
@@ -223,8 +223,8 @@ func (r *diffRun) each(cmd *cobra.Command, pairs []versionPair) error {
 		all = some
 	}
 	if len(all) > 1 && r.output == "json" {
-		return errors.New("the results differ between the variants of the input; -o json requires you to choose one " +
-			"with --variant")
+		return errors.New("the results differ between the input's overlays or environments; -o json requires you " +
+			"to choose one with --variant")
 	}
 	for _, one := range all {
 		if r.output != "json" && len(pairs) > 1 {

@@ -65,7 +65,7 @@ func (r *diffRun) writeMarkdown(w io.Writer, found []*difference) {
 	}
 	for _, what := range order {
 		if !effect[what] {
-			what += ", but no request was found that it allows or denies differently"
+			what += ", but the search found no request whose decision changes as a result"
 		}
 		fmt.Fprintf(w, "* %s\n", what)
 	}

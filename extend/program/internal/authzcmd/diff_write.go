@@ -38,7 +38,7 @@ func (r *diffRun) write(w io.Writer, found []*difference) {
 		if edits[what] {
 			fmt.Fprintln(w, what)
 		} else {
-			fmt.Fprintf(w, "%s, but no request was found that it allows or denies differently\n", what)
+			fmt.Fprintf(w, "%s, but the search found no request whose decision changes as a result\n", what)
 		}
 	}
 	notCompared := r.notCompared(found)
@@ -78,7 +78,7 @@ func (r *diffRun) notCompared(found []*difference) []string {
 	}
 	out := append([]string{}, r.unclear...)
 	for _, k := range r.skipped {
-		what := " is unchanged, but may alter the effect of the changes: it "
+		what := " is unchanged and was not evaluated, but may affect the result: it "
 		if k.Changed {
 			what = " changed, but was not compared: it "
 		}

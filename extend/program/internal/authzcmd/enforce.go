@@ -187,7 +187,8 @@ func (e *enforcement) who() string {
 	}
 	switch {
 	case len(parts) > 0 && len(e.Unknown) > 0:
-		return strings.Join(parts, "; ") + "; possibly others, because the input does not include " + strings.Join(e.Unknown, ", ")
+		return strings.Join(parts, "; ") + "; this list may be incomplete because the input does not " +
+			"include " + strings.Join(e.Unknown, ", ")
 	case len(parts) > 0:
 		return strings.Join(parts, "; ")
 	case len(e.Unknown) > 0:

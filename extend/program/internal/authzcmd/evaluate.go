@@ -37,8 +37,8 @@ func (q *question) flags(c *cobra.Command) {
 	q.requestFlags.flags(c)
 	c.Flags().StringVarP(&q.output, "output", "o", "text", "output format: text or json")
 	complete.Values(c, "output", "text", "json")
-	c.Flags().IntVar(&q.nearest, "nearest", fewNearest, "number of rules to explain per step, matching and closest "+
-		"first; 0 for all; without this flag, steps with up to 20 rules are shown in full")
+	c.Flags().IntVar(&q.nearest, "nearest", fewNearest, "number of rules to explain for each action, such as DENY, "+
+		"best matches first; 0 shows all. Without this flag, an action with up to 20 rules is shown in full")
 }
 
 // A step with more rules than anybody would read is cut down to a few.

@@ -136,7 +136,8 @@ func (s *subject) stages(x *authz.ChainExplanation, i int) []stageResult {
 		r.Omitted = e.Omitted
 		r.Outcome = outcome(&r, e)
 		if r.DryRun && r.Action == "ALLOW" && !e.Decision.Allowed && in.Enforced != nil && in.Enforced.Decision.Allowed {
-			r.Outcome = "no rule matches, but an enforced ALLOW rule does, so the request would still be allowed"
+			r.Outcome = "no dry-run rule matches, but an enforced ALLOW rule does, so the request would still be " +
+				"allowed"
 		}
 		out = append(out, r)
 	}
@@ -314,7 +315,7 @@ func writeStage(w io.Writer, n int, s *stageResult) {
 	}
 	fmt.Fprintf(w, "\n%d. %s policies: %s", n, name, s.Outcome)
 	if !s.Reached {
-		fmt.Fprint(w, " (not evaluated: an earlier step denies the request)")
+		fmt.Fprint(w, " (not evaluated: the request is already denied above)")
 	}
 	fmt.Fprintln(w)
 	for i := range s.Policies {
@@ -359,7 +360,8 @@ func writeReasons(w io.Writer, reasons []reason, matched bool, indent string) {
 		case !matched:
 			fmt.Fprintf(w, "%s%s is %s, expected %s", indent, r.Attribute, r.Got, r.Wanted)
 		case r.Got == words.NotKnown:
-			fmt.Fprintf(w, "%s%s is %s and could be %s, which counts as a match except in ALLOW policies", indent, r.Attribute, r.Got, r.Wanted)
+			fmt.Fprintf(w, "%s%s is %s and could be %s, so the condition is assumed to match (only ALLOW policies "+
+				"require a known value)", indent, r.Attribute, r.Got, r.Wanted)
 		case r.Got == r.Wanted:
 			fmt.Fprintf(w, "%s%s is %s", indent, r.Attribute, r.Got)
 		case strings.HasPrefix(r.Wanted, "not "):

@@ -64,7 +64,8 @@ func (in *input) load(cmd *cobra.Command) (*manifest.Set, error) {
 		for _, v := range all {
 			names = append(names, v.Folder)
 		}
-		return nil, fmt.Errorf("the input has several variants of the same resources; choose one with --variant:\n  %s", strings.Join(names, "\n  "))
+		return nil, fmt.Errorf("several overlays or environments in the input define the same resources; choose "+
+			"one with --variant:\n  %s", strings.Join(names, "\n  "))
 	}
 	return all[0].Set, nil
 }

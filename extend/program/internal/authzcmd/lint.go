@@ -137,8 +137,8 @@ func (r *lintRun) findings(cmd *cobra.Command) ([]lint.Finding, error) {
 	}
 	if len(all) > 1 {
 		lint.Sort(out)
-		fmt.Fprintf(cmd.ErrOrStderr(), "note: the input has %d variants, and each was checked separately (use "+
-			"--variant to choose one)\n", len(all))
+		fmt.Fprintf(cmd.ErrOrStderr(), "note: the input has %d overlays or environments, and each was checked "+
+			"separately (use --variant to choose one)\n", len(all))
 	}
 	return out, nil
 }

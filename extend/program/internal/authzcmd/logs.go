@@ -70,7 +70,7 @@ func noEntries(s *traffic.Stats) error {
 	if s.Lines == 0 {
 		return errors.New("the log is empty")
 	}
-	text := fmt.Sprintf("none of the %d lines is a recognized access log entry", s.Lines)
+	text := fmt.Sprintf("none of the %d lines could be parsed as an access log entry", s.Lines)
 	for _, x := range s.Examples {
 		text += fmt.Sprintf("\n  %s:%d: %s", x.File, x.Line, strconv.Quote(x.Text))
 	}
@@ -100,7 +100,7 @@ func told(w io.Writer, s *traffic.Stats) {
 		writeWindowWarnings(w, window)
 	}
 	for _, name := range s.Cut {
-		fmt.Fprintf(w, "warning: %s is truncated; only the entries before the cut were read\n", name)
+		fmt.Fprintf(w, "warning: %s is truncated; only the entries up to the truncation were read\n", name)
 	}
 }
 

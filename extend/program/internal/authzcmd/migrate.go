@@ -44,7 +44,8 @@ error.`,
 			directory = cmp.Or(directory, in.namespace+"-migration")
 			in.also(args)
 			if _, err := os.Stat(directory); err == nil && isInside(directory, in.files) {
-				return fmt.Errorf("the output directory %s is part of the input; delete it or choose another with --output-dir", directory)
+				return fmt.Errorf("the output directory %s is part of the input; delete the directory or choose "+
+					"another with --output-dir", directory)
 			}
 			plan, err := planMigration(cmd, &in, waypoint)
 			if err != nil {
@@ -179,7 +180,8 @@ func migrationSteps(plan *migrate.Plan, directory string) (steps []migrationStep
 		case migrate.ZtunnelFile:
 			add("Allow the waypoint ("+plan.Identity+") to connect to the pods.", apply)
 		case migrate.StrictFile:
-			add("Deny direct connections that could bypass an HTTP rule. This also denies callers that still have sidecars, so continue immediately.", apply)
+			add("Deny direct connections that could bypass an HTTP rule. This also denies callers that still have "+
+				"sidecars, so run the next steps immediately.", apply)
 		}
 	}
 	if len(plan.Services) > 0 {

@@ -33,7 +33,7 @@ func (q *question) pathWarnings(out *result) {
 	other := *q
 	other.Path = lenient(out.Request.Path)
 	if r, err := other.Request(pathnorm.DecodeAndMergeSlashes); err == nil && r.Path != out.Request.Path {
-		q.warn(out, r, "no pathNormalization mode prevents this, but an ALLOW policy with exact paths does")
+		q.warn(out, r, "no pathNormalization mode prevents this bypass, so use an ALLOW policy with exact paths")
 	}
 }
 

@@ -38,7 +38,8 @@ func (p *prometheusFlags) flags(c *cobra.Command) {
 	f.StringVar(&p.url, "prometheus", "", "URL of a Prometheus-compatible server, such as http://localhost:9090 (required)")
 	f.StringVar(&p.tokenFile, "bearer-token-file", "", "file with a bearer token for the server")
 	f.StringVar(&p.caFile, "ca-file", "", "PEM file with the CA certificates that verify the server (default: the system's)")
-	f.Var(&p.step, "step", "query resolution; an interval of this length without samples counts as a gap")
+	f.Var(&p.step, "step", "query resolution; an interval of this length without samples counts as a gap in the "+
+		"metrics")
 }
 
 // read returns the history of the namespaces and shows its progress.

@@ -49,9 +49,10 @@ and otherwise 1.`,
 	r.input.flags(c)
 	r.server.flags(c)
 	f := c.Flags()
-	f.Var(&r.stableFor, "stable-for", "how long the metrics must show no gap and no new caller")
-	f.Var(&r.since, "since", "how far back to read callers (default: twice --stable-for)")
-	f.StringSliceVar(&r.ignoreCronJobs, "ignore-cronjob", nil, "CronJob that does not call these Services, as NAMESPACE/NAME (repeatable)")
+	f.Var(&r.stableFor, "stable-for", "required period with no missing metrics and no new callers")
+	f.Var(&r.since, "since", "how far back to search the metrics for callers (default: twice --stable-for)")
+	f.StringSliceVar(&r.ignoreCronJobs, "ignore-cronjob", nil, "ignore this CronJob because it does not call these "+
+		"Services, as NAMESPACE/NAME (repeatable)")
 	f.StringVar(&r.target, "for", "", "check only this Service, as Service/NAMESPACE/NAME")
 	f.StringVarP(&r.output, "output", "o", "text", "output format: text or json")
 	complete.Values(c, "output", "text", "json")
@@ -92,7 +93,8 @@ func (r *readyRun) run(cmd *cobra.Command, args []string) error {
 	if len(results) == 0 {
 		return fmt.Errorf("no policy in the input applies to %s", cmp.Or(r.target, "any Service"))
 	}
-	notes := []string{fmt.Sprintf("The metrics omit callers that were idle for the last %s, and calls that a proxy pod handled just before it was replaced.", r.since)}
+	notes := []string{fmt.Sprintf("This check does not see callers that were idle for the last %s. It can also "+
+		"miss calls that a proxy pod handled just before the pod was replaced.", r.since)}
 	if len(unprotected) > 0 {
 		notes = append(notes, "No policy applies to "+strings.Join(unprotected, ", ")+".")
 	}

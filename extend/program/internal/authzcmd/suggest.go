@@ -80,7 +80,7 @@ Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
 				policies[i].DryRun = dryRun
 			}
 			if len(policies) == 0 {
-				text := "the log has no requests from which to generate a policy"
+				text := "cannot generate a policy: no request in the log is usable"
 				for why, n := range s.LeftOut {
 					text += fmt.Sprintf("\n  %d requests: %s", n, why)
 				}
