@@ -66,7 +66,8 @@ func Run(t *testing.T, dir, table string) {
 		})
 	}
 	c := result.Coverage
-	t.Logf("the cases cover %d of %d rule alternatives (%.0f%%)", c.Hit, c.Alternatives, c.Percent())
+	t.Logf("the cases cover %d of %d rule alternatives (%.0f%%); an alternative is one \"from\" entry of a rule "+
+		"combined with one of its \"to\" entries", c.Hit, c.Alternatives, c.Percent())
 	for _, missed := range c.Missed {
 		t.Logf("not covered by any case: %s: %s %s", set.Policies[missed.Index].At(missed.Field), missed.Policy, missed.Part)
 	}

@@ -59,7 +59,7 @@ func (t *Target) excludes(kind, namespace string, p attachable) string {
 		return "has no targetRefs; waypoints do not enforce namespace-wide or mesh-wide policies"
 	}
 	if !t.looksIn(kind, namespace) {
-		return "is in a namespace that this istiod version does not search for this waypoint's policies"
+		return "is in a namespace from which this istiod version does not apply policies to this waypoint"
 	}
 	for _, ref := range refs {
 		if knownTarget(ref) && t.isNamedBy(ref, namespace) {

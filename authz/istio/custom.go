@@ -66,7 +66,8 @@ func (r *Rules) addCustom(policies []*Policy, t *Target) error {
 		if dry && t.Version.manyProviders() {
 			r.note(p, "the dry-run CUSTOM policy is enforced: istiod turns it into a DENY rule")
 		} else if dry {
-			r.note(p, "istiod ignores dry-run CUSTOM policies, so matches are not even logged")
+			r.note(p, "istiod ignores dry-run CUSTOM policies, so matching requests are neither sent to the "+
+				"provider nor logged")
 		}
 		if err := r.translate(p, t, g.written.of(dry, rbacv3.RBAC_DENY), prefix); err != nil {
 			return p.wrap(err)

@@ -149,12 +149,13 @@ var traps = [trapCount]struct{ id, text, fix string }{
 		"Remove the policy or its dry-run annotation."},
 	trapL7DenyNever: {"l7-at-ztunnel",
 		"The rule uses HTTP attributes ({0}), but for {1} only ztunnel enforces this policy, and ztunnel cannot " +
-			"inspect HTTP. Without those attributes, part of the rule is empty, so the rule denies nothing (even " +
-			"if istiod's status message warns that it denies more).",
+			"inspect HTTP. Removing those attributes leaves part of the rule empty, and an empty part never " +
+			"matches. The rule therefore denies nothing, even if the policy's status warns that it denies more than " +
+			"intended.",
 		"Replace the selector with targetRefs to the Service, so that a waypoint enforces the policy."},
 	trapTrustDomainNever: {"trust-domains-at-ztunnel",
-		"ztunnel does not support trustDomains. Without that field, part of the rule is empty, so the rule matches " +
-			"no connections.",
+		"ztunnel does not support trustDomains. Removing that field leaves part of the rule empty, and an empty " +
+			"part never matches. The rule therefore matches no connections.",
 		"Use principals such as example.org/ns/<namespace>/sa/<account>, or target the Service in targetRefs so that " +
 			"a waypoint enforces the policy."},
 	trapWaypointDenied: {"waypoint-denied",
@@ -175,12 +176,12 @@ var traps = [trapCount]struct{ id, text, fix string }{
 		"The rule uses HTTP attributes ({0}), but for {1} only ztunnel enforces this policy, and ztunnel cannot " +
 			"inspect HTTP. istiod drops the rule, so it allows nothing. Unless another ALLOW rule matches, all " +
 			"connections are denied.",
-		"Replace the selector with targetRefs to the Service, so that a waypoint enforces the policy. For ztunnel, " +
-			"write an ALLOW policy without HTTP attributes, for example one that allows the waypoint's principal."},
+		"Replace the selector with targetRefs to the Service, so that a waypoint enforces the policy. To protect " +
+			"the pods as well, add an ALLOW policy with a selector that allows only the waypoint's principal."},
 	trapL7Deny: {"l7-at-ztunnel",
 		"The rule uses HTTP attributes ({0}), but for {1} only ztunnel enforces this policy, and ztunnel cannot " +
-			"inspect HTTP. It enforces the rest of the rule, so it denies whole connections regardless of the " +
-			"requests they carry.",
+			"inspect HTTP. ztunnel enforces the rule without those attributes, so every connection that matches the " +
+			"remaining conditions is denied.",
 		"Replace the selector with targetRefs to the Service, so that a waypoint enforces the policy."},
 	trapTrustDomain: {"trust-domains-at-ztunnel",
 		"ztunnel does not support trustDomains, so istiod removes that field and the rule matches identities from " +
@@ -189,24 +190,25 @@ var traps = [trapCount]struct{ id, text, fix string }{
 			"a waypoint enforces the policy."},
 	trapSelectorBehindWaypoint: {"selector-behind-waypoint",
 		"Traffic to {1} goes through {0}, which ignores policies with a selector. Only the destination's ztunnel or " +
-			"sidecar enforces this policy, without HTTP attributes, on connections from the waypoint.",
+			"sidecar enforces this policy. That proxy sees the waypoint as the client and cannot check HTTP " +
+			"attributes.",
 		"For rules about clients or HTTP, replace the selector with targetRefs to the Service. Use a selector policy " +
 			"only to make the pods reject connections that bypass the waypoint."},
 	trapNamespaceWide: {"namespace-wide-not-at-waypoint",
 		"Traffic to {1} goes through {0}, which does not enforce namespace-wide or mesh-wide policies. Only the " +
-			"destination's ztunnel or sidecar enforces this policy, without HTTP attributes, on connections from " +
-			"the waypoint.",
+			"destination's ztunnel or sidecar enforces this policy. That proxy sees the waypoint as the client and " +
+			"cannot check HTTP attributes.",
 		"Write a policy with targetRefs. Target the Services, Gateway {2} (all traffic through that waypoint, for " +
 			"any namespace), or GatewayClass istio-waypoint (from the root namespace)."},
 	trapIPDeny: {"ip-at-waypoint",
 		"The rule matches on the connection's source IP ({0}). Before Istio 1.30.8 and 1.31.4, an Envoy waypoint " +
-			"compares it with a proxy-internal address, so the rule denies no clients. gowaypoint compares it " +
-			"with the client pod's IP.",
+			"uses an address internal to Envoy as the source IP, so the rule denies no clients. gowaypoint uses the " +
+			"client pod's IP.",
 		"Use principals or namespaces. Unlike an IP address, an identity cannot be taken over by another pod."},
 	trapIPAllow: {"ip-at-waypoint",
 		"The rule matches on the connection's source IP ({0}). Before Istio 1.30.8 and 1.31.4, an Envoy waypoint " +
-			"compares it with a proxy-internal address, so the rule allows no clients. gowaypoint compares it " +
-			"with the client pod's IP.",
+			"uses an address internal to Envoy as the source IP, so the rule allows no clients. gowaypoint uses the " +
+			"client pod's IP.",
 		"Use principals or namespaces. Unlike an IP address, an identity cannot be taken over by another pod."},
 	trapSpiffe: {"spiffe-prefix",
 		"{0} never matches because principals must be written without the spiffe:// prefix.",
@@ -226,13 +228,14 @@ var traps = [trapCount]struct{ id, text, fix string }{
 			"ports with the ports field."},
 	trapGatewaysToo: {"gateways-too",
 		"{0} also enforces this policy because the policy has no selector. Clients outside the mesh have no " +
-			"identity, so an ALLOW rule that requires an identity does not admit them.",
+			"identity, so ALLOW rules that require an identity never match their requests.",
 		"Add an ALLOW policy that targets Gateway {1} for external traffic, or add a selector for the intended workloads."},
 	trapSelectorAndTargetRefs: {"selector-and-targetrefs",
 		"The policy has targetRefs, so its selector is ignored. Current Istio versions reject a policy that has both.",
 		"Remove one of the two. To enforce rules at both the waypoint and the pods, write two policies."},
 	trapHeadless: {"headless",
-		"{0} is headless, so clients connect directly to pod IPs. A waypoint for services does not handle that traffic.",
+		"{0} is headless, so clients connect directly to pod IPs. A waypoint with istio.io/waypoint-for: service " +
+			"(the default) does not handle traffic to pod IPs.",
 		"Label the waypoint with istio.io/waypoint-for: all, label the pods with istio.io/use-waypoint, and target " +
 			"the Gateway in targetRefs. Alternatively, give the Service a cluster IP."},
 	trapAroundWaypoint: {"around-waypoint",

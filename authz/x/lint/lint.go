@@ -135,7 +135,7 @@ func (l *linter) skipped() {
 		}
 		f := Finding{
 			Rule: SkippedRule, Severity: Info, Object: "File " + k.File, Place: k.Place(), Text: "the file " + k.Reason,
-			Hint: "use --exclude to skip the file deliberately",
+			Hint: "to skip the file, pass it to --exclude",
 		}
 		if k.Content == manifest.ContentPolicy {
 			f.Severity = Error

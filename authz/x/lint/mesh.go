@@ -253,8 +253,8 @@ func (l *linter) missing(kind, policy string, o istio.Object, there []string) (t
 			if kind == "AuthorizationPolicy" || l.mayMove(kind, policy, o) { // of policies package istio says it: target-other-namespace
 				return "", ""
 			}
-			hint = fmt.Sprintf("it exists in another namespace (%s); a policy can only target its own namespace, so "+
-				"move the policy there", name)
+			hint = fmt.Sprintf("it exists in another namespace (%s); a policy can only target resources in its own "+
+				"namespace, so move the policy to the target's namespace", name)
 		}
 	}
 	return fmt.Sprintf("%s %s/%s does not exist, so the policy applies to nothing", o.Kind, o.Namespace, o.Name), hint
@@ -410,8 +410,8 @@ func (l *linter) addresses(p *policy) {
 				what = "the exception never applies"
 			}
 			l.report(p, "ip-at-waypoint", field, fmt.Sprintf("before Istio 1.30.8 and 1.31.4, an Envoy waypoint "+
-				"compares %s with a proxy-internal address instead of the client's IP (istio/istio#46982), so "+
-				"%s; gowaypoint compares it with the client pod's IP", t.Name, what),
+				"compares %s with an address internal to Envoy instead of the client's IP (istio/istio#46982), so "+
+				"%s; gowaypoint uses the client pod's IP", t.Name, what),
 				"match on identity (principals, namespaces or serviceAccounts); to match on IP addresses, use a "+
 					"policy with a selector, which ztunnel enforces")
 		case alternative.RemoteIP:
@@ -468,8 +468,8 @@ func (l *linter) custom(p *policy) {
 			if len(t.Values) == 0 {
 				field = t.NotField
 			}
-			l.report(p, "custom-field", field, fmt.Sprintf("%s is not supported with action CUSTOM, which is "+
-				"evaluated before client identities and tokens", t.Name),
+			l.report(p, "custom-field", field, fmt.Sprintf("%s is not supported with action CUSTOM, because CUSTOM "+
+				"rules are evaluated before the client is authenticated", t.Name),
 				"match on the operation, IP address or a header, and let the provider check the identity")
 		}
 	}

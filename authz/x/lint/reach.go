@@ -202,8 +202,8 @@ func (l *linter) perhapsShadowed(pr prover, p *policy, rule int, gone func(*poli
 	}
 	if matters, matched := c.difference(p, rule, gone); !matters && matched > 0 {
 		l.report(p, "perhaps-shadowed", fmt.Sprintf("spec.rules[%d]", rule), fmt.Sprintf("the rule may be redundant: "+
-			"all %d generated requests that it matches are also matched by other rules (this is a search, not a "+
-			"proof)", matched),
+			"all %d sample requests that lint generated for this rule also match other rules. Requests that lint "+
+			"did not try may still need the rule", matched),
 			"check whether the rule is needed: run \"waypoint authz diff\" on the policies with and without it")
 	}
 }

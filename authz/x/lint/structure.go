@@ -35,9 +35,9 @@ func (l *linter) structure() {
 func (l *linter) action(p *policy) {
 	switch {
 	case p.action() == securityv1beta1.AuthorizationPolicy_AUDIT:
-		l.report(p, "audit-alone", "spec.action", "AUDIT does not allow or deny requests; it only marks them, which "+
-			"has no effect unless an access log filter reads the mark", "to try out a policy, use the "+
-			"istio.io/dry-run annotation")
+		l.report(p, "audit-alone", "spec.action", "AUDIT does not allow or deny requests; it only flags matching "+
+			"requests for auditing, which has no effect unless an access log filter selects flagged requests",
+			"to try out a policy, use the istio.io/dry-run annotation")
 	case p.allows() && len(p.Spec.GetRules()) > 0 && p.saysDeny() && !p.Has("spec.action"):
 		l.report(p, "name-says-deny", "spec", "the name suggests a DENY policy, but action is not set and defaults "+
 			"to ALLOW: matching requests are allowed and all others are denied", "set action: DENY, or rename "+
@@ -75,8 +75,8 @@ func (l *linter) dashes(p *policy) {
 		}
 		l.report(p, "rules-or-trap", fmt.Sprintf("spec.rules[%d]", i+1),
 			fmt.Sprintf("a request only has to match one of these two rules: rules[%d] %s; rules[%d] %s", i, p.alone(first), i+1, p.alone(second)),
-			fmt.Sprintf("to require both, remove the dash before %q so that it becomes part of rules[%d]; if either "+
-				"one is enough, write two policies", strings.Fields(second)[0], i))
+			fmt.Sprintf("to require both, remove the dash before %q so that it becomes part of rules[%d]; if "+
+				"matching either rule is intended, put the rules in separate policies", strings.Fields(second)[0], i))
 	}
 }
 
@@ -127,8 +127,8 @@ func (p *policy) alone(parts string) string {
 	case "from to":
 		return "has no \"when\", so it " + verb + " these requests unconditionally"
 	}
-	return "has only " + strings.ReplaceAll(parts, " ", " and ") + ", so it " + verb + " matching requests regardless " +
-		"of the missing part"
+	return "has only " + strings.ReplaceAll(parts, " ", " and ") + ", so it " + verb + " matching requests without " +
+		"checking the conditions of the other rule"
 }
 
 // parts says which of from, to and when a rule has.
@@ -166,8 +166,8 @@ func (l *linter) onlyExceptions(p *policy, i int) {
 			}
 			names = append(names, name)
 		}
-		l.report(p, "only-exceptions", a.Tests[0].NotField, fmt.Sprintf("the rule lists only exceptions (%s), so it "+
-			"allows all other requests from any client", strings.Join(names, ", ")),
+		l.report(p, "only-exceptions", a.Tests[0].NotField, fmt.Sprintf("the rule has only negative fields (%s), so "+
+			"it allows all other requests from any client", strings.Join(names, ", ")),
 			"list the requests to allow, or use a DENY policy for the exceptions")
 		return
 	}
@@ -316,7 +316,7 @@ func (l *linter) addUp() {
 				said++
 				l.report(p, "allow-policies-add-up", "spec.rules[0]", fmt.Sprintf("a request only has to match one "+
 					"ALLOW policy: this one %s; %s %s", p.alone(mine), o.name(), p.alone(theirs)),
-					"to require both, combine them in one rule")
+					"to restrict both clients and operations, put \"from\" and \"to\" in the same rule of one policy")
 			}
 		}
 	}

@@ -34,10 +34,10 @@ func (l *linter) tokens() {
 		fix := "add a RequestAuthentication with the same targetRefs"
 		if n := len(l.set.Authentications); n > 0 {
 			fix = fmt.Sprintf("give a RequestAuthentication the same targetRefs as this policy; the input has %d, "+
-				"all for other targets", n)
+				"but only for other targets", n)
 		}
-		text := fmt.Sprintf("%s requires a RequestAuthentication for the same target, but the input has none; "+
-			"without one, %s", t.Name, what)
+		text := fmt.Sprintf("%s requires a RequestAuthentication for the same target, but the input has none. As a "+
+			"result, %s", t.Name, what)
 		if len(l.set.Authentications) == 0 && l.set.Mesh.Partial { // they may live elsewhere, as the rest of the mesh does
 			l.reportAs(Info, p, "jwt-without-authentication", field, "The input may be incomplete: "+text, fix)
 		} else {

@@ -225,8 +225,8 @@ func (l *linter) trustDomain(x at, domain string) {
 	}
 	x.report(l, "trust-domain", fmt.Sprintf("%q is outside the mesh's trust domains (%s), so only clients from "+
 		"another mesh can match", v, strings.Join(known, ", ")),
-		"use cluster.local, which is an alias for the mesh's trust domain; if the mesh used this trust domain "+
-			"before, add it to MeshConfig.trustDomainAliases")
+		"use cluster.local, which is an alias for the mesh's trust domain; if the value names a former trust domain "+
+			"of this mesh, add that domain to MeshConfig.trustDomainAliases")
 }
 
 func (l *linter) namespace(x at) {
@@ -247,7 +247,7 @@ func (l *linter) namespace(x at) {
 	case v != "*" && strings.Contains(v, "*"):
 		x.report(l, "wide-namespace", fmt.Sprintf("%q matches every namespace that fits the pattern, including ones "+
 			"created later", v),
-			"list the namespaces, unless only administrators can create them")
+			"list the namespaces by name, unless only administrators can create namespaces")
 	}
 }
 

@@ -149,7 +149,8 @@ func (l *linter) lists(p *policy, t alternative.Test) {
 	case alternative.Head:
 		if p.denies() && len(t.Values) > 0 {
 			l.report(p, "header-bypass", t.Field, fmt.Sprintf("the client controls the header %s and can bypass the "+
-				"rule by omitting it or by sending a list such as %q", t.Dimension.Name, t.Values[0]+",x"),
+				"rule by omitting the header or by sending several values, such as %q",
+				t.Dimension.Name, t.Values[0]+",x"),
 				"use an ALLOW policy for the permitted values, unless a gateway always sets this header")
 		}
 	}
@@ -194,11 +195,11 @@ func (l *linter) hostPorts(p *policy, hosts []string, field string, not bool) {
 	case p.allows() && !not:
 		text += "their requests are denied"
 	case p.denies() && !not:
-		text += "they bypass this DENY rule, as does any client that adds a port"
+		text += "those requests bypass this DENY rule. Any client can bypass the rule by adding a port"
 	default:
-		text += "the exception does not apply to them"
+		text += "those requests are not excluded by notHosts (or notValues)"
 		if p.allows() {
-			text += ", and any client can bypass it by adding a port"
+			text += ". Any client can reach an excluded host by adding a port"
 		}
 	}
 	text = fmt.Sprintf(text, strings.TrimLeft(bare[0], "*."), quoted(bare))
@@ -280,9 +281,9 @@ func (l *linter) bypass(p *policy, t alternative.Test) {
 		return
 	}
 	severity := l.severity["path-bypass"]
-	fix := "use an ALLOW policy for the intended paths instead, so that unusual spellings are denied"
+	fix := "use an ALLOW policy for the intended paths instead, so that every other form of a path is denied"
 	if p.allows() {
-		fix = "list the allowed paths instead of the exceptions"
+		fix = "list the allowed paths instead of using notPaths"
 	}
 	if !l.paths.UnescapeSlashes {
 		fix += ", or set MeshConfig.pathNormalization.normalization to DECODE_AND_MERGE_SLASHES and make sure that " +
@@ -290,10 +291,9 @@ func (l *linter) bypass(p *policy, t alternative.Test) {
 	} else {
 		severity = Info // what is left depends on the server
 	}
-	text := "these requests bypass the DENY rule, although a backend may treat them as the same path: "
+	text := "these paths bypass the DENY rule, but a backend may treat them as the denied path: "
 	if p.allows() {
-		text = "these requests are allowed despite the exception, although a backend may treat them as the excluded " +
-			"path: "
+		text = "these paths do not match notPaths and are allowed, but a backend may treat them as the excluded path: "
 	}
 	if severity != "" {
 		l.reportAs(severity, p, "path-bypass", field, text+strings.Join(examples, ", "), fix)

@@ -48,8 +48,8 @@ func (l *linter) meshWideAllowAll(p *policy) {
 		where = "at every waypoint"
 	}
 	l.report(p, "mesh-wide-allow-all", fmt.Sprintf("spec.rules[%d]", rule),
-		"this rule in the root namespace allows every request "+where+"; ALLOW policies add up, so no other ALLOW "+
-			"policy restricts anything there",
+		"this rule in the root namespace allows every request "+where+"; a request only has to match one ALLOW "+
+			"policy, so other ALLOW policies cannot restrict access",
 		"remove the policy, or move it to the namespaces that must stay open; for a default deny, use spec: {}")
 }
 
@@ -142,6 +142,6 @@ func (l *linter) routeTarget(p *policy, field string) {
 	default:
 		l.report(p, "target-route", field, "istiod accepts a policy for an HTTPRoute only with "+
 			"ENABLE_GATEWAY_API_HTTPROUTE_AUTH=true, which is off by default, and only ingress gateways enforce it",
-			"set that variable on istiod and disable this rule, or target the Gateway or Service")
+			"set that variable on istiod and disable this lint rule, or target the Gateway or Service")
 	}
 }
