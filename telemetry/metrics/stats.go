@@ -166,7 +166,7 @@ func newStat(template string, values []string) *stat {
 		}
 		tag, tail, closed := strings.Cut(after, "}")
 		if !closed || n >= len(values) {
-			panic(fmt.Sprintf("metrics: stat %q with %d values", template, len(values)))
+			panic(fmt.Sprintf("metrics: stat %q was given the wrong number of label values (%d)", template, len(values)))
 		}
 		st.tags = append(st.tags, labelAssignment{tag, values[n]})
 		name.WriteString(strings.ReplaceAll(values[n], ":", "_")) // as Envoy: a colon ends the name in text
