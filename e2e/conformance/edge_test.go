@@ -441,7 +441,8 @@ func edgeApp(t *testing.T) func(net.Conn) {
 	})
 	mux.HandleFunc("/swallow", func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })
 	mux.HandleFunc("/slow-download", func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Content-Length", strconv.Itoa(edgeBody))
+		// The body must outlast the test, however slow the machine is.
+		w.Header().Set("Content-Length", strconv.Itoa(100*edgeBody))
 		for {
 			if _, err := w.Write(pattern[:slowStep]); err != nil {
 				return

@@ -16,6 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/memory"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
 // Env is what all exchanges of a process share. Its fields are set before the first one.
@@ -48,8 +49,9 @@ type Env struct {
 	// Tap shows requests as they end; nil: to nobody.
 	Tap *tap.Tap
 
-	date      dateCache
-	exchanges exchanges
+	date            dateCache
+	exchanges       exchanges
+	tunnelSnapshots recheck.SnapshotCache
 }
 
 // Inside is what a tunnel leads into.

@@ -157,7 +157,7 @@ type Admission struct {
 	NetworkPlan *recheck.Plan
 
 	plan      *recheck.Plan
-	snapshots recheck.Snapshots
+	snapshots *recheck.Snapshots // read-only, and possibly shared with other tunnels
 }
 
 // admission returns the admission of a CONNECT request. It stays valid after e
@@ -165,7 +165,7 @@ type Admission struct {
 func (e *exchange) admission() *Admission {
 	a := &Admission{
 		Chains: e.chains, Conn: e.x.Conn, NetworkPlan: e.chain.NetworkPlan,
-		plan: e.http.Plan, snapshots: e.snapshots.Clone(),
+		plan: e.http.Plan, snapshots: e.env.tunnelSnapshots.Clone(e.x.Conn.ID, &e.snapshots),
 	}
 	if a.Conn == &e.own {
 		a.Conn = e.shared
@@ -176,5 +176,5 @@ func (e *exchange) admission() *Admission {
 // Recheck compares the HTTP filters of h with those that admitted the CONNECT
 // request.
 func (a *Admission) Recheck(h *program.HTTP) recheck.Result {
-	return recheck.Request(a.plan, h.Plan, &a.snapshots, recheck.Fixed{Conn: a.Conn})
+	return recheck.Request(a.plan, h.Plan, a.snapshots, recheck.Fixed{Conn: a.Conn})
 }

@@ -41,6 +41,9 @@ func (m *Metadata) Reset() {
 	m.values, m.structs = m.values[:0], nil
 }
 
+// IsEmpty reports whether m has no values.
+func (m *Metadata) IsEmpty() bool { return len(m.values) == 0 }
+
 // CopyFrom replaces the contents of m with those of src. The values are shared.
 func (m *Metadata) CopyFrom(src *Metadata) {
 	m.values, m.structs = append(m.values[:0], src.values...), nil

@@ -3,6 +3,7 @@ package recheck
 import (
 	"net/netip"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
@@ -60,6 +61,28 @@ func (s *Snapshots) Clone() Snapshots {
 		to.state.CopyFrom(&from.state)
 	}
 	return Snapshots{list}
+}
+
+// A SnapshotCache lets the tunnels of one connection share their snapshots, which
+// are usually equal and would otherwise be a fifth of an idle tunnel's memory. It
+// keeps the latest snapshots of a few connections. The zero value is ready for
+// concurrent use.
+type SnapshotCache struct{ latest [64]atomic.Pointer[Snapshots] }
+
+// Clone is like [Snapshots.Clone], but may return an earlier copy that is equal.
+func (c *SnapshotCache) Clone(connectionID uint64, s *Snapshots) *Snapshots {
+	slot := &c.latest[connectionID%uint64(len(c.latest))]
+	if old := slot.Load(); old != nil && slices.EqualFunc(old.list, s.list, sameSnapshot) {
+		return old
+	}
+	clone := new(s.Clone())
+	slot.Store(clone)
+	return clone
+}
+
+// sameSnapshot does not compare metadata, which a CONNECT request rarely has.
+func sameSnapshot(a, b snapshot) bool {
+	return sameHead(a.head, b.head) && a.state.Equal(&b.state) && a.metadata.IsEmpty() && b.metadata.IsEmpty()
 }
 
 // IsUpgrade reports whether the client asked to switch protocols, as a WebSocket
