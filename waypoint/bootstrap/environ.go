@@ -99,7 +99,7 @@ var notHonoured = map[string]struct {
 	"CLOUD_PLATFORM":                          {"none", false, "cloud metadata servers are not queried; istiod derives the locality from the node's labels"},
 	"TOKEN_AUDIENCES":                         {"", false, "token exchange is not supported; the service account token is sent to the CA as is"},
 	"PILOT_AGENT_MERGE_ENVOY_STATS":           {"true", false, "port 15020 always serves all metrics"},
-	"ENVOY_SKIP_DEPRECATED_LOGS":              {"", false, "gowaypoint logs no deprecation warnings; unsupported fields are listed at /census"},
+	"ENVOY_SKIP_DEPRECATED_LOGS":              {"", false, "this variable is ignored, because gowaypoint logs no deprecation warnings; unsupported fields are listed at /census"},
 	"ENVOY_SECURE_METRICS_PORT":               {"0", true, "the mTLS metrics port is not supported; scrape port 15090 instead"},
 	"ENVOY_SECURE_MERGED_METRICS_PORT":        {"0", true, "the mTLS metrics port is not supported; scrape port 15020 instead"},
 	"ISTIO_META_OUTLIER_LOG_PATH":             {"", true, "no outlier log is written; ejected endpoints are listed at /clusters on the admin port"},

@@ -214,7 +214,7 @@ func (c *conversation) obeyHead(s side, h *message.Head, a *answer, early *flow)
 		return false, rpc.ErrNoMemory
 	}
 	if early != nil && early.bypass() && !changed {
-		return false, wrong("CONTINUE_AND_REPLACE without a body would drop the part of the body that was already sent")
+		return false, wrong("CONTINUE_AND_REPLACE without a body would drop the part of the body that the processor has already received")
 	}
 	if changed {
 		h.Fields.Del(header.ContentLength)

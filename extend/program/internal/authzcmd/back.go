@@ -138,7 +138,7 @@ func (r *recovered) write(w io.Writer) error {
 	}
 	fmt.Fprintf(w, "# From %s\n", strings.Join(names, "\n#  and "))
 	if len(r.other) > 0 {
-		fmt.Fprintf(w, "# The policy has different rules in these filter chains, possibly because the policy "+
+		fmt.Fprintf(w, "# The rules in these filter chains differ from those printed here, possibly because the policy "+
 			"changed between xDS pushes: %s\n", strings.Join(r.other, ", "))
 	}
 	if r.Problem != "" {

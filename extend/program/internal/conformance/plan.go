@@ -212,7 +212,7 @@ func (p *Plan) add(set *manifest.Set, target *manifest.Target, name string, o *O
 	can = append(can, connections...)
 	chosen := choose(can, o.Limit)
 	if more := len(can) - len(chosen); more > 0 && o.Only == "" {
-		p.leaveOut(name, "they were skipped as redundant; raise --limit to send them too", more)
+		p.leaveOut(name, "they exceed --limit and repeat rules that other requests test", more)
 	}
 	for _, d := range chosen {
 		p.Requests = append(p.Requests, d.Request)

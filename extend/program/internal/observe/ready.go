@@ -136,7 +136,7 @@ func (c *Check) Run(h *History) (results []Result, unprotected []string) {
 		s := subjects[name]
 		enforcers, err := c.enforcers(s.object)
 		if err != nil {
-			s.add("undecided", "it receives traffic, but its policies are unknown; add its manifests to the input")
+			s.add("undecided", "it receives traffic but is not in the input; add its Service, ServiceEntry or workload manifest")
 		} else if len(enforcers) == 0 {
 			unprotected = append(unprotected, name)
 			continue
