@@ -19,7 +19,7 @@ func (b *requestBody) reserveForRetry(size int) bool {
 		return true
 	}
 	budget := b.e.env.Budget
-	capacity := min(max(2*cap(b.kept), size), b.e.retryBufferLimit())
+	capacity := min(max(2*cap(b.kept), size), b.retryLimit)
 	more := int64(capacity) - b.held
 	if more > 0 {
 		if budget != nil && budget.Held()+more > budget.Capacity()/2 || !budget.Hold(more) {
