@@ -65,7 +65,7 @@ func (m modelRouter) Process(s servicev3.ExternalProcessor_ProcessServer) error 
 	for {
 		q, err := s.Recv()
 		if err != nil {
-			return nil
+			return nil //nolint:nilerr // The proxy has ended the stream.
 		}
 		if c := q.GetProtocolConfig(); c != nil {
 			duplex, duplexAnswer = c.GetRequestBodyMode() == procv3.ProcessingMode_FULL_DUPLEX_STREAMED, c.GetResponseBodyMode() == procv3.ProcessingMode_FULL_DUPLEX_STREAMED
@@ -127,11 +127,11 @@ func (m modelRouter) Process(s servicev3.ExternalProcessor_ProcessServer) error 
 			if withheld {
 				a.Response = &servicev3.ProcessingResponse_RequestHeaders{RequestHeaders: &servicev3.HeadersResponse{Response: c}}
 				if s.Send(a) != nil {
-					return nil
+					return nil //nolint:nilerr // The proxy has ended the stream.
 				}
 				for len(body) > 60000 {
 					if s.Send(&servicev3.ProcessingResponse{Response: &servicev3.ProcessingResponse_RequestBody{RequestBody: &servicev3.BodyResponse{Response: streamedPiece(body[:60000], false)}}}) != nil {
-						return nil
+						return nil //nolint:nilerr // The proxy has ended the stream.
 					}
 					body = body[60000:]
 				}
@@ -165,7 +165,7 @@ func (m modelRouter) Process(s servicev3.ExternalProcessor_ProcessServer) error 
 		}
 		time.Sleep(delay)
 		if s.Send(a) != nil {
-			return nil
+			return nil //nolint:nilerr // The proxy has ended the stream.
 		}
 	}
 }

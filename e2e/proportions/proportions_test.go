@@ -170,7 +170,7 @@ func (c *testCase) run(t *testing.T, s *beside.Side) {
 	}
 	counts := map[string]int{}
 	for range samples {
-		counts[outcome(get(t, client, c.name, c.headers...))]++
+		counts[outcome(get(t, client, c.name, c.headers...))]++ //nolint:bodyclose // get closes it.
 	}
 	check(t, s.Name, counts, c.want)
 }
@@ -183,7 +183,7 @@ func testSlowStart(t *testing.T, s *beside.Side, b *backends) {
 		s.SetEndpoints(c.name, b.localities(c.after))
 		counts := map[string]int{}
 		for n := 0; n < samples; {
-			backend := backendOf(get(t, client, c.name))
+			backend := backendOf(get(t, client, c.name)) //nolint:bodyclose // get closes it.
 			if time.Now().After(deadline) {
 				break
 			}
@@ -240,7 +240,7 @@ func TestTCP(t *testing.T) {
 		// That must not be mistaken for a rapid reset attack.
 		client := s.Client().HTTP(beside.Authority, false)
 		for range samples {
-			counts[backendOf(get(t, client, ""))]++
+			counts[backendOf(get(t, client, ""))]++ //nolint:bodyclose // get closes it.
 			client.CloseIdleConnections()
 		}
 		check(t, s.Name, counts, shares{"a": 0.6, "b": 0.2, "c": 0.2})
