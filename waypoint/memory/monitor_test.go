@@ -91,9 +91,11 @@ func TestWithoutLimit(t *testing.T) {
 			t.Fatal("refused")
 		}
 	}
+	r.mu.Lock() // The monitor's timer calls Divide again, with this lock held.
 	if len(told) != 3 || told[2] != 16 {
 		t.Errorf("told of %v", told)
 	}
+	r.mu.Unlock()
 	var none *Kind
 	if !none.Enter(1<<40, caller) {
 		t.Error("refused by nobody")

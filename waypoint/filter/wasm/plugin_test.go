@@ -72,8 +72,14 @@ func compiled(t testing.TB, c filter.Compiler[filter.HTTP], name string, config 
 
 func start(t testing.TB, config string) (*httpFilter, *text) {
 	t.Helper()
+	return startWithin(t, config, nil)
+}
+
+// startWithin is like start, but sets the proxy's memory limit.
+func startWithin(t testing.TB, config string, memoryLimit func() int64) (*httpFilter, *text) {
+	t.Helper()
 	log := &text{}
-	f, err := compiled(t, HTTP(Options{CEL: cel.NewEnv(nil), Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, nil))}), "wasm", file(t, "plugin.wasm", config))
+	f, err := compiled(t, HTTP(Options{CEL: cel.NewEnv(nil), Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, nil)), MemoryLimit: memoryLimit}), "wasm", file(t, "plugin.wasm", config))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -198,7 +204,8 @@ func TestAddedTrailer(t *testing.T) {
 
 // A plugin that panics, loops or grows ends its own request as its policy says, soon, and others go on.
 func TestTrouble(t *testing.T) {
-	f, log := start(t, "")
+	// Growing to the default limit takes most of a minute under the race detector.
+	f, log := startWithin(t, "", mebibytes(256))
 	for do, want := range map[string]string{"panic": "unreachable", "loop": "exceeded its execution limit", "grow": "exceeded its memory limit"} {
 		other := filtertest.New("GET", "/", "x-do: response")
 		f.Request(other)
