@@ -53,6 +53,7 @@ func (b *requestBody) release() {
 	if b.pumped {
 		b.whole.Store(false)
 		b.answered.Store(false)
+		b.retryLimit = 0
 	}
 	b.none, b.tooLong, b.pumped, b.done, b.sink, b.refused = false, false, false, nil, nil, false
 	if b.broken.Load() != nil { // a store costs more than a look
