@@ -32,15 +32,15 @@ type requestBody struct {
 
 	// What is kept for another attempt is everything read so far, unless it was too much.
 	passage
-	none       bool // the request ended with its head
-	tooLong    bool
-	pumped     bool        // the pump was started
-	whole      atomic.Bool // the pump has kept the whole body, but may still be sending it
-	done       chan struct{}
-	retryLimit int         // fixed when the pump starts, because a 1xx response changes the retry policy
-	refused    bool        // there was no memory for what a filter wanted
-	answered   atomic.Bool // the response has begun, so there will be no retry
-	copies     []*bodyCopy // of requests that are mirrored while the body is still coming
+	none     bool // the request ended with its head
+	tooLong  bool
+	pumped   bool        // the pump was started
+	mayRetry bool        // set when the pump starts, because a 1xx response changes the retry policy
+	whole    atomic.Bool // the pump has kept the whole body, but may still be sending it
+	done     chan struct{}
+	refused  bool        // there was no memory for what a filter wanted
+	answered atomic.Bool // the response has begun, so there will be no retry
+	copies   []*bodyCopy // of requests that are mirrored while the body is still coming
 
 	broken atomic.Pointer[filter.Reply] // the answer to a body that breaks the rules, of its protocol or of a filter; nil: it does not, so far
 
@@ -53,7 +53,7 @@ func (b *requestBody) release() {
 	if b.pumped {
 		b.whole.Store(false)
 		b.answered.Store(false)
-		b.retryLimit = 0
+		b.mayRetry = false
 	}
 	b.none, b.tooLong, b.pumped, b.done, b.sink, b.refused = false, false, false, nil, nil, false
 	if b.broken.Load() != nil { // a store costs more than a look
@@ -163,7 +163,7 @@ func (b *requestBody) sendAhead() (all bool) {
 	if b.complete {
 		b.e.complete(time.Since(b.e.rec.Start))
 	}
-	keep := len(b.kept) <= b.retryLimit && b.reserveForRetry(len(b.kept))
+	keep := len(b.kept) <= b.retryLimit() && b.reserveForRetry(len(b.kept))
 	b.whole.Store(keep && b.complete)
 	b.write(message.Piece{Bytes: b.kept}, b.complete)
 	if !keep {
@@ -174,7 +174,7 @@ func (b *requestBody) sendAhead() (all bool) {
 
 func (b *requestBody) start(up message.Stream) {
 	b.sink, b.pumped, b.done = up, true, make(chan struct{})
-	b.retryLimit = b.e.retryBufferLimit()
+	b.mayRetry = b.e.retry.on != 0 && b.e.retry.max != 0
 	go b.pump()
 }
 
@@ -205,7 +205,7 @@ func (b *requestBody) pump() {
 		p.Bytes = out
 		if n := len(out); n > 0 {
 			size := len(b.kept) + n
-			if keep = keep && size <= b.retryLimit && !b.answered.Load() && b.reserveForRetry(size); keep {
+			if keep = keep && size <= b.retryLimit() && !b.answered.Load() && b.reserveForRetry(size); keep {
 				b.kept = append(b.kept, out...)
 			} else {
 				b.discard()
@@ -244,7 +244,7 @@ func (b *requestBody) resetSink(code message.ResetCode) {
 // mayFit tells whether the body may be short enough to be kept. One that says that it is not is not collected in vain.
 func (b *requestBody) mayFit() bool {
 	n, err := strconv.ParseUint(b.e.req.Fields.Value(header.ContentLength), 10, 63)
-	return err != nil || n <= uint64(b.retryLimit) //nolint:gosec // The limit is positive.
+	return err != nil || n <= uint64(b.retryLimit()) //nolint:gosec // The limit is positive.
 }
 
 // next waits for a piece. A client that takes its time costs a small buffer meanwhile, or none if its side has blocks to give.

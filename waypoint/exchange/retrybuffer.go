@@ -1,14 +1,14 @@
 package exchange
 
-// retryBufferLimit returns the size of the largest request body that is kept
+// retryLimit returns the size of the largest request body that is kept
 // for another attempt. As in Envoy, it is the request's buffer limit. Without a
 // retry policy, only a stale connection causes another attempt, which does not
 // justify a large buffer.
-func (e *exchange) retryBufferLimit() int {
-	if e.retry.on == 0 || e.retry.max == 0 {
+func (b *requestBody) retryLimit() int {
+	if !b.mayRetry {
 		return replayLimit
 	}
-	return e.x.BodyLimit()
+	return b.e.x.BodyLimit()
 }
 
 // reserveForRetry makes room to keep size bytes of the body, and reports whether
@@ -19,7 +19,7 @@ func (b *requestBody) reserveForRetry(size int) bool {
 		return true
 	}
 	budget := b.e.env.Budget
-	capacity := min(max(2*cap(b.kept), size), b.retryLimit)
+	capacity := min(max(2*cap(b.kept), size), b.retryLimit())
 	more := int64(capacity) - b.held
 	if more > 0 {
 		if budget != nil && budget.Held()+more > budget.Capacity()/2 || !budget.Hold(more) {
