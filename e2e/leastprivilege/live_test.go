@@ -92,7 +92,7 @@ func TestFromNoPolicyToEnforcement(t *testing.T) {
 	forWaypoint, _, _ := strings.Cut(dryRun, "---\n# Restricts direct access")
 	w.write("policies/shop.yaml", forWaypoint)
 	fake.Eventually(t, "READY", func() error { return w.try(ready, 0, "READY        Service/default/echo-v1 (allowed callers: 2)") })
-	w.expect(strings.Replace(ready, "6s", "9m", 1), 1, "NOT YET", "sa/sleep first called within the last 9m", "Prometheus has no metrics for the waypoint")
+	w.expect(strings.Replace(ready, "6s", "9m", 1), 1, "NOT YET", "sa/sleep first called within the last 9m", "Prometheus has no metrics")
 
 	w.write("paths/policy.yaml", `apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy
