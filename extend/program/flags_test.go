@@ -79,8 +79,8 @@ func TestPreflightReadsOneFile(t *testing.T) {
 
 // Every command that runs kubectl passes --context and --kubeconfig on to it.
 func TestClusterFlags(t *testing.T) {
-	if runtime.GOOS == "windows" {
-		t.Skip("the fake kubectl is a shell script")
+	if runtime.GOOS == "windows" && os.Getenv("CI") != "true" {
+		t.Skip("the fake kubectl is a shell script, which Windows cannot run")
 	}
 	script := filepath.Join(t.TempDir(), "kubectl.sh")
 	if err := os.WriteFile(script, []byte(`echo "called with $*" >&2; exit 1`), 0o600); err != nil {

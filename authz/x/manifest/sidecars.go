@@ -23,7 +23,7 @@ type MTLS struct {
 	From string
 }
 
-// peerAuthentication holds what a PeerAuthentication says about mutual TLS.
+// peerAuthentication holds the mutual TLS settings of a PeerAuthentication.
 type peerAuthentication struct {
 	name     string
 	selector labels

@@ -52,7 +52,7 @@ type File struct {
 	YAML []byte
 }
 
-// A FileKind says what a [File] contains.
+// A FileKind describes the contents of a [File].
 type FileKind int
 
 const (
