@@ -52,6 +52,7 @@ linters:
           list-mode: lax
           allow:
             - github.com/gowaypoint/gowaypoint/authz
+            - github.com/gowaypoint/gowaypoint/internal/testutil
           deny:
             - pkg: github.com/gowaypoint/gowaypoint
               desc: authz is a library; it imports nothing of the proxy
@@ -80,7 +81,7 @@ linters:
             - pkg: github.com/gowaypoint/gowaypoint
               desc: telemetry is told everything in a Record
         methods: # see waypoint/admin/index.go
-          files: ["${base-path}/{authz,cmd,extend,telemetry,waypoint,xdsclient}/**", "!$test"]
+          files: ["${base-path}/{authz,cmd,extend,internal,telemetry,waypoint,xdsclient}/**", "!$test"]
           list-mode: lax
           deny:
             - pkg: text/template
@@ -94,6 +95,8 @@ linters:
             - pkg: github.com/gowaypoint/gowaypoint/cmd
               desc: nothing imports the commands
             - pkg: github.com/gowaypoint/gowaypoint/extend/program
+              desc: nothing imports the commands
+            - pkg: github.com/gowaypoint/gowaypoint/internal/cli
               desc: nothing imports the commands
             - pkg: github.com/gowaypoint/gowaypoint/charts
               desc: nothing imports the packaging
@@ -140,7 +143,7 @@ linters:
         text: 'SA1019: .*golang\.org/x/net/http2\.'
         # The other implementation to test waypoint/h2 against. net/http has no CONNECT on a connection of one's own.
       - linters: [usestdlibvars]
-        path: '^(authz|waypoint/(h1|h2|hbone)|extend/program/internal/(authzcmd|demo/node))/'
+        path: '^(authz|waypoint/(h1|h2|hbone)|internal/(cli/authzcmd|demo/node))/'
         text: 'http\.Method'
         # What speaks in message.Head or authz.Request does without net/http and spells methods as the wire does.
       - linters: [gocritic]

@@ -13,7 +13,7 @@ func TestVersions(t *testing.T) {
 	found := map[string][]string{}
 	for file, pattern := range map[string]string{
 		"charts/waypoint/Chart.yaml": `(?m)^appVersion: (.*)$`,
-		"extend/program/version.go":  `(?m)^var version = "(.*)"$`,
+		"internal/cli/version.go":  `(?m)^var version = "(.*)"$`,
 		"Makefile":                   `(?m)^VERSION \?= (.*)$`,
 	} {
 		raw, err := os.ReadFile(filepath.Join("..", file))

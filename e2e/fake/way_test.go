@@ -14,9 +14,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/meshgen"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 	"github.com/gowaypoint/gowaypoint/authz/x/way"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
 // What the policy tools say of a request on its whole way is so: at our waypoint, which a real istiod configures, and by the rules that istiod sends the

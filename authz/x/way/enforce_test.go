@@ -7,7 +7,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/meshgen"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
 // Package istio says of a policy who enforces it, and this package of a request which proxies it meets. They speak of one mesh: a proxy that decides about what is

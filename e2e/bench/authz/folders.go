@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/meshgen"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
 // Folders are the sizes of the folders that waypoint authz is run with: the second is ten times the first, so that growth with the square would show.

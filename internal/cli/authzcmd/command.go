@@ -1,0 +1,82 @@
+package authzcmd
+
+import (
+	"os"
+	"os/signal"
+	"runtime/debug"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
+)
+
+// Command is waypoint authz.
+func Command() *cobra.Command {
+	c := &cobra.Command{
+		Use:   "authz",
+		Short: "Check, test, lint and compare AuthorizationPolicies without a cluster",
+		Long: `Evaluate Istio AuthorizationPolicies from files, without a cluster or a proxy.
+
+The subcommands read YAML or JSON manifests from files, directories (recursively)
+or standard input ("-"), including the output of "kubectl get -o yaml". The
+check, explain and convert subcommands also accept an Envoy config_dump or the
+output of "istioctl proxy-config listener -o json".
+
+A decision covers every proxy that enforces a policy on the request path: the
+waypoint, ztunnel, sidecar or gateway.`,
+		Example: `  waypoint authz check -f policies/ --source cluster.local/ns/shop/sa/web --method POST --path /orders
+  kubectl get authorizationpolicies,services,gateways,namespaces -A -o yaml | waypoint authz explain -f - --for Service/shop/cart --path /
+  istioctl proxy-config listener deploy/waypoint -o json | waypoint authz convert -f -`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+		PersistentPreRun: func(*cobra.Command, []string) {
+			// The proxy drains on a signal. Here nothing is lost: Ctrl-C ends a long search at once.
+			signal.Reset(syscall.SIGINT, syscall.SIGTERM)
+			collectSeldom(700 << 20)
+		},
+	}
+	for _, group := range []struct {
+		title    string
+		commands []*cobra.Command
+	}{
+		{"Evaluate a request", []*cobra.Command{checkCommand(), explainCommand()}},
+		{"Review policies", []*cobra.Command{testCommand(), lintCommand(), diffCommand()}},
+		{"Work with observed traffic", []*cobra.Command{observeCommand(), suggestCommand(), replayCommand(), readyCommand()}},
+		{"Migrate", []*cobra.Command{migrateCommand()}},
+		{"Work with Envoy configuration", []*cobra.Command{convertCommand()}},
+	} {
+		c.AddGroup(&cobra.Group{ID: group.title, Title: group.title + ":"})
+		for _, sub := range group.commands {
+			sub.GroupID = group.title
+			completeSharedFlags(sub)
+			c.AddCommand(sub)
+		}
+	}
+	return c
+}
+
+// completeSharedFlags registers value completion for the flags that several
+// subcommands have in common.
+func completeSharedFlags(c *cobra.Command) {
+	for flag, values := range map[string][]string{
+		"pods":               {"ambient", "sidecar"},
+		"path-normalization": {"NONE", "BASE", "MERGE_SLASHES", "DECODE_AND_MERGE_SLASHES"},
+		"scheme":             {"http", "https"},
+		"method":             {"GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"},
+	} {
+		if c.Flags().Lookup(flag) != nil {
+			complete.Values(c, flag, values...)
+		}
+	}
+}
+
+// collectSeldom has garbage collected less often than Go does by default: most of what a command makes it needs to its end, and going through it again and
+// again took a third of the time for a big folder. Near the limit, which is below what a small runner has, it is collected as usual. A GOGC or GOMEMLIMIT
+// of the environment wins.
+func collectSeldom(limit int64) {
+	if os.Getenv("GOGC") == "" && os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetGCPercent(400)
+		debug.SetMemoryLimit(limit)
+	}
+}

@@ -1,0 +1,251 @@
+package authzcmd
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	"github.com/spf13/cobra"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"sigs.k8s.io/yaml"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/way"
+	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
+)
+
+// converter is the verb convert.
+type converter struct {
+	input
+	choice
+	chain  string
+	output string
+}
+
+func convertCommand() *cobra.Command {
+	var v converter
+	c := &cobra.Command{
+		Use:   "convert -f <files>",
+		Short: "Convert policies to Envoy filters, or Envoy filters to policies",
+		Long: `Convert policies to Envoy filters, or Envoy filters back to policies.
+
+Given AuthorizationPolicy and RequestAuthentication resources, the command prints
+the filters that istiod generates for each target, or for the target in --for.
+It prints HTTP filters by default, and network filters with --tcp.
+
+Given an Envoy config_dump, the output of "istioctl proxy-config listener -o
+json" or its own earlier output, the command reconstructs the
+AuthorizationPolicies. It prints a policy only if that policy converts back to
+the same RBAC rules. Other rules are printed as comments. RBAC rules do not record
+a policy's target, so targetRefs names the Service whose filter chain contains
+the rules.`,
+		Example: `  waypoint authz convert -f policies/ --for Service/shop/cart
+  waypoint authz convert -f policies/ --tcp -o yaml
+  istioctl proxy-config listener deploy/waypoint -n shop -o json | waypoint authz convert -f -`,
+		Args: cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			v.also(args)
+			return v.run(cmd)
+		},
+	}
+	v.input.flags(c)
+	v.choice.flags(c)
+	c.Flags().StringVar(&v.chain, "chain", "", "filter chain to use from a config_dump, by full or partial name")
+	c.Flags().StringVarP(&v.output, "output", "o", "", "output format: json (default for filters) or yaml (default "+
+		"for policies)")
+	complete.Values(c, "output", "json", "yaml")
+	return c
+}
+
+func (v *converter) run(cmd *cobra.Command) error {
+	if v.output != "" && v.output != "json" && v.output != "yaml" {
+		return fmt.Errorf("invalid --output %q: must be json or yaml", v.output)
+	}
+	if err := v.read(); err != nil {
+		return err
+	}
+	set, err := v.loadAll(cmd)
+	if err != nil {
+		return err
+	}
+	if len(set.Chains) > 0 {
+		return v.back(cmd, set)
+	}
+	if v.chain != "" {
+		return errors.New("--chain requires an input with Envoy filter chains")
+	}
+	if len(set.Policies)+len(set.Authentications) == 0 {
+		return errors.New("no AuthorizationPolicy, RequestAuthentication or Envoy filter chain found in the input")
+	}
+	out, err := v.forward(cmd, set)
+	if err != nil {
+		return err
+	}
+	skipped := skippedFor(set, targetsOf(v.For, v.namespace)...)
+	for i := range out {
+		out[i].SkippedInput = skipped
+	}
+	text, err := indent(out)
+	if err == nil && v.output == "yaml" {
+		text, err = yaml.JSONToYAML(text)
+	}
+	if err != nil {
+		return err
+	}
+	if _, err = cmd.OutOrStdout().Write(text); err != nil {
+		return err
+	}
+	return skipped.err()
+}
+
+// converted is the filters for one target. It can be read again as input.
+type converted struct {
+	Name     string            `json:"name"` // of the target; a name of a filter chain for whoever reads it as one
+	Waypoint string            `json:"waypoint,omitempty"`
+	Protocol string            `json:"protocol"`
+	Filters  []json.RawMessage `json:"filters"`
+	// Skipped are the policies, or parts of them, that do not apply.
+	Skipped []string `json:"skipped,omitempty"`
+	Notes   []string `json:"notes,omitempty"`
+	// SkippedInput is the relevant input that could not be converted.
+	SkippedInput skippedInput `json:"skippedInput,omitempty"`
+}
+
+// forward converts for every Envoy on the way to each target: its waypoint, and the sidecars and gateways that enforce what selects pods.
+func (v *converter) forward(cmd *cobra.Command, set *manifest.Set) ([]converted, error) {
+	v.Namespace = v.namespace
+	choices := []manifest.Choice{v.Choice}
+	if targets := way.Targets(set); v.For == "" && len(targets) > 0 {
+		choices = nil
+		for _, o := range targets {
+			c := v.Choice
+			c.For = manifest.ObjectName(o)
+			choices = append(choices, c)
+		}
+	}
+	var out []converted
+	for _, c := range choices {
+		plan, err := way.Find(set, way.Options{Choice: c, Exact: v.For == ""})
+		if err != nil {
+			return nil, err
+		}
+		if plan.Object.Kind != "Workload" && (v.For != "" || slices.Contains(set.Candidates(), plan.Object)) {
+			one := choice{Choice: c}
+			target, err := one.target(cmd, set)
+			if err != nil {
+				return nil, err
+			}
+			filters, err := v.filters(set, &target)
+			if err != nil {
+				return nil, err
+			}
+			out = append(out, *filters)
+		}
+		for i := range plan.Ways {
+			for k := range plan.Ways[i].Proxies {
+				p := &plan.Ways[i].Proxies[k]
+				if p.Target.Workload == nil || p.Enforcer == istio.ByZtunnel {
+					continue // the waypoint's are there, and a ztunnel is no Envoy
+				}
+				filters, err := v.filters(set, &p.Target)
+				if err != nil {
+					return nil, err
+				}
+				filters.Name = podsName(p.Target.Workload)
+				if len(filters.Filters) > 0 && !slices.ContainsFunc(out, func(o converted) bool { return o.Name == filters.Name && o.Protocol == filters.Protocol }) {
+					out = append(out, *filters)
+				}
+			}
+		}
+	}
+	if len(out) == 0 {
+		return nil, errors.New("no Envoy filters to print: no waypoint, sidecar or gateway enforces these policies, " +
+			"and ztunnel does not use Envoy filters")
+	}
+	return out, nil
+}
+
+// podsName is how --for calls pods by their labels.
+func podsName(w *istio.Workload) string {
+	var labels []string
+	for _, name := range slices.Sorted(maps.Keys(w.Labels)) {
+		labels = append(labels, name+"="+w.Labels[name])
+	}
+	return "Pod/" + w.Namespace + "/" + cmp.Or(strings.Join(labels, ","), "*")
+}
+
+func (v *converter) filters(set *manifest.Set, target *manifest.Target) (*converted, error) {
+	out := &converted{Name: manifest.ObjectName(target.Object), Protocol: "HTTP"}
+	if target.TCP {
+		out.Protocol = "TCP"
+	}
+	if g := target.Gateway; g.Name != "" {
+		out.Waypoint = g.Namespace + "/" + g.Name
+	}
+	rules, err := istio.Compile(set.IstioPolicies(), target.Target)
+	if err != nil {
+		return nil, set.Locate(err)
+	}
+	tokens := target.Target
+	tokens.JWKSFetch = istio.FetchByEnvoy // there is nobody here to fetch keys
+	jwt, err := istio.Authenticate(set.IstioAuthentications(), tokens)
+	if err != nil {
+		return nil, set.Locate(err)
+	}
+	var messages []proto.Message
+	if target.TCP {
+		for _, f := range rules.NetworkFilters() {
+			messages = append(messages, f)
+		}
+	} else {
+		var between []*hcmv3.HttpFilter
+		if f := jwt.HTTPFilter(); f != nil {
+			between = append(between, f)
+			for _, p := range jwt.Config.GetProviders() {
+				if p.GetRemoteJwks() != nil {
+					out.Notes = []string{"this output makes Envoy fetch the keys from jwksUri; by default, istiod " +
+						"fetches them itself and sends them inline"}
+				}
+			}
+		}
+		for _, f := range rules.HTTPFilters(between...) {
+			messages = append(messages, f)
+		}
+	}
+	for _, m := range messages {
+		raw, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(m)
+		if err != nil {
+			return nil, err
+		}
+		out.Filters = append(out.Filters, raw)
+	}
+	for _, s := range append(rules.Skipped, jwt.Skipped...) {
+		out.Skipped = append(out.Skipped, s.String())
+	}
+	for _, n := range append(rules.Notes, jwt.Notes...) {
+		out.Notes = append(out.Notes, n.String())
+	}
+	return out, nil
+}
+
+// indent writes JSON with the spaces that everybody uses; protojson's own vary from run to run.
+func indent(v any) ([]byte, error) {
+	var b bytes.Buffer
+	e := json.NewEncoder(&b)
+	e.SetEscapeHTML(false)
+	if err := e.Encode(v); err != nil {
+		return nil, err
+	}
+	var out bytes.Buffer
+	err := json.Indent(&out, bytes.TrimSpace(b.Bytes()), "", "  ")
+	out.WriteByte('\n')
+	return out.Bytes(), err
+}

@@ -1,0 +1,177 @@
+package authzcmd
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/lint"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
+)
+
+// lintRun is one run of waypoint authz lint.
+type lintRun struct {
+	input
+	disabled []string
+	rules    bool
+	output   string
+}
+
+func lintCommand() *cobra.Command {
+	var r lintRun
+	c := &cobra.Command{
+		Use:   "lint -f <files>",
+		Short: "Find errors and risky patterns in policies",
+		Long: `Find rules that have no effect, rules that do not do what they appear to do, and
+rules that traffic can bypass in an ambient mesh.
+
+The checks are more precise if the input also contains your Services,
+ServiceEntries, Gateways, Namespaces, Deployments, RequestAuthentications and
+MeshConfig. Use --rules to list the lint rules and --disable to turn some off.
+To turn rules off for a single policy, annotate it with
+` + lint.DisableAnnotation + `: RULE,RULE.
+
+Exit codes: 0 if there are no warnings or errors, 1 if there are, 2 if the input
+is invalid or has policies that could not be read.`,
+		Example: `  waypoint authz lint -f policies/
+  kubectl get authorizationpolicies,requestauthentications,services,gateways,namespaces,deployments -A -o yaml | waypoint authz lint -f -
+  waypoint authz lint -f policies/ --disable path-bypass,host-port`,
+		Args: cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			r.also(args)
+			r.overlays, r.quiet = true, true
+			collectSeldom(390 << 20) // hooks and CI jobs run it beside others: with what is not on the heap it stays below 500 MB
+			return r.run(cmd)
+		},
+	}
+	r.input.flags(c)
+	c.Flags().StringSliceVar(&r.disabled, "disable", nil, "comma-separated lint rules to turn off")
+	c.Flags().BoolVar(&r.rules, "rules", false, "list the lint rules and exit")
+	c.Flags().StringVarP(&r.output, "output", "o", "text", "output format: text, json, sarif (code scanning), github "+
+		"(workflow annotations) or gitlab (Code Quality)")
+	complete.Values(c, "output", "text", "json", "sarif", "github", "gitlab")
+	var ids []string
+	for _, rule := range lint.Rules() {
+		ids = append(ids, rule.ID)
+	}
+	complete.Values(c, "disable", ids...)
+	return c
+}
+
+func (r *lintRun) run(cmd *cobra.Command) error {
+	known := lint.Rules()
+	switch {
+	case !slices.Contains([]string{"text", "json", "sarif", "github", "gitlab"}, r.output):
+		return fmt.Errorf("invalid --output %q: must be text, json, sarif, github or gitlab", r.output)
+	case r.rules:
+		return listRules(cmd.OutOrStdout(), known)
+	}
+	for _, id := range r.disabled {
+		if !slices.ContainsFunc(known, func(rule lint.Rule) bool { return rule.ID == id }) {
+			return fmt.Errorf("--disable: unknown lint rule %q; run \"waypoint authz lint --rules\" to list the rules", id)
+		}
+	}
+	findings, err := r.findings(cmd)
+	if err != nil {
+		return err
+	}
+	switch r.output {
+	case "json":
+		if findings == nil {
+			findings = []lint.Finding{}
+		}
+		err = writeJSON(cmd, findings)
+	case "sarif":
+		err = writeSARIF(cmd, findings)
+	case "gitlab":
+		err = writeQuality(cmd, findings)
+	case "github":
+		writeAnnotations(cmd.OutOrStdout(), findings)
+	default:
+		writeFindings(cmd.OutOrStdout(), findings)
+	}
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(findings, isUnreadPolicy) {
+		return exit(exitError)
+	}
+	if lint.Failing(findings) > 0 {
+		return exit(exitDenied)
+	}
+	return nil
+}
+
+// findings are those of all versions of the input's objects, each once.
+func (r *lintRun) findings(cmd *cobra.Command) ([]lint.Finding, error) {
+	all, err := r.versions(cmd)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.misspelt(); err != nil {
+		return nil, err
+	}
+	// Input that may have policies becomes a finding instead.
+	r.warnSkipped(cmd, slices.DeleteFunc(slices.Clone(all[0].Skipped), func(k manifest.Skip) bool {
+		return k.Content != manifest.ContentOther
+	}))
+	var out []lint.Finding
+	known := map[string]bool{}
+	policies := 0
+	for _, v := range all {
+		policies += len(v.Policies) + len(v.Authentications)
+		for _, f := range lint.Check(v.Set, lint.Options{Disabled: r.disabled, Several: len(all) > 1}) {
+			if text := f.String(); !known[text] {
+				known[text] = true
+				out = append(out, f)
+			}
+		}
+	}
+	if policies == 0 && !slices.ContainsFunc(out, isUnreadPolicy) {
+		return nil, noPolicies(all[0].Set, "lint")
+	}
+	if len(all) > 1 {
+		lint.Sort(out)
+		fmt.Fprintf(cmd.ErrOrStderr(), "note: the input has %d overlays or environments, and each was checked "+
+			"separately (use --variant to choose one)\n", len(all))
+	}
+	return out, nil
+}
+
+// isUnreadPolicy reports whether a finding is about policies that were skipped.
+func isUnreadPolicy(f lint.Finding) bool {
+	return f.Rule == lint.SkippedRule && f.Severity == lint.Error
+}
+
+func writeFindings(w io.Writer, findings []lint.Finding) {
+	count := map[lint.Severity]int{}
+	for _, f := range findings {
+		count[f.Severity]++
+		fmt.Fprintln(w, f)
+	}
+	var parts []string
+	for _, s := range []struct {
+		severity  lint.Severity
+		one, many string
+	}{{lint.Error, "error", "errors"}, {lint.Warning, "warning", "warnings"}, {lint.Info, "note", "notes"}} {
+		word := s.many
+		if count[s.severity] == 1 {
+			word = s.one
+		}
+		parts = append(parts, fmt.Sprintf("%d %s", count[s.severity], word))
+	}
+	fmt.Fprintln(w, strings.Join(parts, ", "))
+}
+
+func listRules(w io.Writer, rules []lint.Rule) error {
+	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	for _, r := range rules {
+		fmt.Fprintf(t, "%s\t%s\t%s\n", r.ID, r.Severity, r.Summary)
+	}
+	return t.Flush()
+}

@@ -1,0 +1,117 @@
+package authzcmd
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/prometheus/common/model"
+	"github.com/spf13/cobra"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
+	"github.com/gowaypoint/gowaypoint/internal/cli/observe"
+)
+
+// prometheusFlags are the flags of the commands that query Prometheus.
+type prometheusFlags struct {
+	url, tokenFile, caFile string
+	step                   model.Duration
+}
+
+// queryTimeout exceeds Prometheus's own default of two minutes, so that the server
+// reports a slow query first and the query can be split.
+const queryTimeout = 3 * time.Minute
+
+func (p *prometheusFlags) flags(c *cobra.Command) {
+	// Fifteen minutes cover many scrapes, and a restart of Prometheus is not a gap.
+	p.step = model.Duration(15 * time.Minute)
+	f := c.Flags()
+	f.StringVar(&p.url, "prometheus", "", "URL of a Prometheus-compatible server, such as http://localhost:9090 (required)")
+	f.StringVar(&p.tokenFile, "bearer-token-file", "", "file with a bearer token for the server")
+	f.StringVar(&p.caFile, "ca-file", "", "PEM file with the CA certificates that verify the server (default: the system's)")
+	f.Var(&p.step, "step", "query resolution; an interval of this length without samples counts as a gap in the "+
+		"metrics")
+}
+
+// read returns the history of the namespaces and shows its progress.
+func (p *prometheusFlags) read(cmd *cobra.Command, namespaces []string, since model.Duration) (*observe.History, error) {
+	server, err := p.client()
+	if err != nil {
+		return nil, err
+	}
+	defer server.Client.CloseIdleConnections()
+	shown := 0
+	return observe.Read(cmd.Context(), server, observe.Options{
+		Namespaces: namespaces, Now: time.Now(), Since: time.Duration(since), Step: time.Duration(p.step),
+		Progress: func(percent int) {
+			if percent < 100 && percent >= shown+20 {
+				shown = percent
+				fmt.Fprintf(cmd.ErrOrStderr(), "reading metrics: %d%%\n", percent)
+			}
+		},
+	})
+}
+
+func (p *prometheusFlags) client() (*observe.Prometheus, error) {
+	u, err := url.Parse(p.url)
+	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+		// The value is not repeated, because it may contain a password.
+		return nil, errors.New("--prometheus must be an http or https URL, such as http://localhost:9090")
+	}
+	u.Path = strings.TrimSuffix(strings.TrimRight(u.Path, "/"), "/api/v1")
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, ForceAttemptHTTP2: true}
+	server := &observe.Prometheus{URL: u, Client: &http.Client{Transport: transport, Timeout: queryTimeout}}
+	if p.tokenFile != "" {
+		text, err := readCredential(p.tokenFile)
+		if err != nil {
+			return nil, fmt.Errorf("--bearer-token-file: %w", err)
+		}
+		if server.Token = strings.TrimSpace(string(text)); server.Token == "" || strings.ContainsAny(server.Token, " \r\n") {
+			return nil, fmt.Errorf("--bearer-token-file: %s must contain only the token", p.tokenFile)
+		}
+	}
+	if p.caFile != "" {
+		text, err := readCredential(p.caFile)
+		if err != nil {
+			return nil, fmt.Errorf("--ca-file: %w", err)
+		}
+		transport.TLSClientConfig = &tls.Config{RootCAs: x509.NewCertPool()}
+		if !transport.TLSClientConfig.RootCAs.AppendCertsFromPEM(text) {
+			return nil, fmt.Errorf("--ca-file: %s contains no PEM certificate", p.caFile)
+		}
+	}
+	return server, nil
+}
+
+// readCredential reads a file in UTF-8, or in UTF-16 with a byte order mark.
+func readCredential(name string) ([]byte, error) {
+	raw, err := os.ReadFile(name)
+	if err != nil {
+		return nil, err
+	}
+	text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), raw)
+	return text, err
+}
+
+// writeWindowWarnings says why a list of calls may be incomplete.
+func writeWindowWarnings(w io.Writer, window traffic.Window) {
+	for _, warning := range window.Warnings {
+		fmt.Fprintf(w, "warning: callers may be missing because Prometheus warned %q\n", warning)
+	}
+	for i, gap := range window.Gaps {
+		if i == listed {
+			fmt.Fprintf(w, "warning: the metrics have %d more gaps\n", len(window.Gaps)-i)
+			break
+		}
+		fmt.Fprintf(w, "warning: Prometheus has no metrics from %s\n", gap)
+	}
+}

@@ -1,0 +1,150 @@
+package authzcmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/prometheus/common/model"
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
+	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
+	"github.com/gowaypoint/gowaypoint/internal/cli/observe"
+)
+
+// readyRun is one run of "waypoint authz ready".
+type readyRun struct {
+	input
+	server           prometheusFlags
+	stableFor, since model.Duration
+	ignoreCronJobs   []string
+	target, output   string
+}
+
+func readyCommand() *cobra.Command {
+	r := readyRun{stableFor: model.Duration(7 * 24 * time.Hour)} // A week includes weekly jobs.
+	c := &cobra.Command{
+		Use:   "ready --prometheus <url> -f <policies> -f <mesh>",
+		Short: "Check against Prometheus whether policies are safe to enforce",
+		Long: `Evaluate the callers recorded in Prometheus against policies, including dry-run
+policies, and print a status for each Service. The command applies nothing.
+
+  READY        Every observed caller is allowed, and none is new.
+  NOT YET      A caller would be denied, or first appeared within --stable-for.
+  CANNOT TELL  The metrics have gaps, there was no traffic, a CronJob in the input
+               may not have run yet, or a rule needs a path, port or other
+               attribute that metrics do not record.
+
+Exit codes: 0 if every Service is READY, 2 if any is CANNOT TELL or on an error,
+and otherwise 1.`,
+		Example: "  waypoint authz ready --prometheus http://localhost:9090 -f policies/ -f mesh/ --stable-for 7d",
+		RunE:    r.run,
+	}
+	r.input.flags(c)
+	r.server.flags(c)
+	f := c.Flags()
+	f.Var(&r.stableFor, "stable-for", "required period with no missing metrics and no new callers")
+	f.Var(&r.since, "since", "how far back to search the metrics for callers (default: twice --stable-for)")
+	f.StringSliceVar(&r.ignoreCronJobs, "ignore-cronjob", nil, "ignore this CronJob because it does not call these "+
+		"Services, as NAMESPACE/NAME (repeatable)")
+	f.StringVar(&r.target, "for", "", "check only this Service, as Service/NAMESPACE/NAME")
+	f.StringVarP(&r.output, "output", "o", "text", "output format: text or json")
+	complete.Values(c, "output", "text", "json")
+	return c
+}
+
+func (r *readyRun) run(cmd *cobra.Command, args []string) error {
+	r.also(args)
+	r.since = cmp.Or(r.since, 2*r.stableFor)
+	switch {
+	case r.output != "text" && r.output != "json":
+		return fmt.Errorf("invalid --output %q: must be text or json", r.output)
+	case r.stableFor < r.server.step:
+		return fmt.Errorf("--stable-for must be at least one --step (%s)", r.server.step)
+	case r.since < r.stableFor+r.server.step:
+		return errors.New("--since must exceed --stable-for by at least one --step, so that new callers can be recognized")
+	}
+	if r.target != "" {
+		o, err := manifest.ParseObjectIn(r.target, r.namespace)
+		if err != nil {
+			return fmt.Errorf("--for: %w", err)
+		}
+		r.target = manifest.ObjectName(o)
+	}
+	policies, err := r.policies(cmd)
+	if err != nil {
+		return err
+	}
+	history, err := r.server.read(cmd, observe.Namespaces(policies.Set), r.since)
+	if err != nil {
+		return err
+	}
+	check := observe.Check{Policies: policies, StableFor: time.Duration(r.stableFor), IgnoreCronJobs: r.ignoreCronJobs}
+	results, unprotected := check.Run(history)
+	if r.target != "" {
+		results, unprotected = slices.DeleteFunc(results, func(x observe.Result) bool { return x.For != r.target }), nil
+	}
+	if len(results) == 0 {
+		return fmt.Errorf("no policy in the input applies to %s", cmp.Or(r.target, "any Service"))
+	}
+	notes := []string{fmt.Sprintf("This check does not see callers that were idle for the last %s. It can also "+
+		"miss calls that a proxy pod handled just before the pod was replaced.", r.since)}
+	if len(unprotected) > 0 {
+		notes = append(notes, "No policy applies to "+strings.Join(unprotected, ", ")+".")
+	}
+	if r.output == "json" {
+		err = writeJSON(cmd, map[string]any{"services": results, "unprotected": append([]string{}, unprotected...), "notes": notes})
+	} else {
+		writeReadiness(cmd.OutOrStdout(), results, notes)
+	}
+	has := func(s observe.Status) bool {
+		return slices.ContainsFunc(results, func(x observe.Result) bool { return x.Status == s })
+	}
+	switch {
+	case err != nil:
+		return err
+	case has(observe.CannotTell):
+		return exit(exitError)
+	case has(observe.NotYet):
+		return exit(exitDenied)
+	}
+	return nil
+}
+
+func (r *readyRun) policies(cmd *cobra.Command) (*traffic.Policies, error) {
+	set, err := r.loadAll(cmd)
+	if err != nil {
+		return nil, err
+	}
+	if err := requireCompleteInput(set); err != nil {
+		return nil, err
+	}
+	if len(set.Policies) == 0 {
+		return nil, noPolicies(set, "ready")
+	}
+	observe.EnforceAll(set)
+	p := &traffic.Policies{Set: set}
+	if p.Paths, err = normalization(set, ""); err != nil {
+		return nil, err
+	}
+	return p, p.Check()
+}
+
+func writeReadiness(w io.Writer, results []observe.Result, notes []string) {
+	for _, result := range results {
+		fmt.Fprintf(w, "%-11s  %s (allowed callers: %d)\n", result.Status, printable(result.For), result.Callers)
+		for _, reason := range result.Reasons {
+			fmt.Fprintf(w, "             %s\n", printable(reason.Message))
+		}
+	}
+	fmt.Fprintln(w)
+	for _, note := range notes {
+		fmt.Fprintln(w, printable(note))
+	}
+}

@@ -1,0 +1,319 @@
+package authzcmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
+	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
+)
+
+// replayRun is one run of waypoint authz replay.
+type replayRun struct {
+	input
+	choice
+	logs
+	before []string
+	mode   string
+	pods   string
+	output string
+}
+
+// replayResult is the JSON that it prints.
+type replayResult struct {
+	*traffic.Report
+	// NotDecided are requests of which nothing can be said, by the reason.
+	NotDecided map[string]int `json:"notDecided,omitempty"`
+	Lines      int            `json:"lines"`
+	Unread     int            `json:"unread"`
+	Notes      []string       `json:"notes,omitempty"`
+	// DryRun describes the requests if the dry-run policies were enforced. Its
+	// groups are the requests whose decision would change.
+	DryRun *traffic.Report `json:"dryRun,omitempty"`
+	// SkippedInput is the relevant input that could not be evaluated.
+	SkippedInput skippedInput `json:"skippedInput,omitempty"`
+}
+
+func replayCommand() *cobra.Command {
+	var r replayRun
+	c := &cobra.Command{
+		Use:   "replay -f <policies> <access.log>…",
+		Short: "Replay an access log against policies",
+		Long: `Evaluate the requests in an access log against policies. The report shows which
+requests would be denied, how often, and by which rule. With --before, it shows
+only the requests whose decision changes. If there are dry-run policies, it also
+shows what enforcing them would change; that does not affect the exit code.
+
+The command reads Istio's default text format, JSON logs with common key names,
+and any text format that you pass with --format. Logs can be compressed with gzip
+or bzip2 and can have "kubectl logs" prefixes. Use "-" for standard input.
+
+If a decision depends on an attribute that the log does not contain, the report
+names that attribute. For example, Istio's default format has no client identity,
+so rules with "from" cannot be decided.
+
+Exit codes: 0 if all requests are allowed (with --before: if nothing changes), 1
+if some are denied, changed or undecided, 2 on an error.`,
+		Example: `  kubectl logs -n shop deploy/waypoint | waypoint authz replay -f policies/ -
+  waypoint authz replay -f new/ --before policies/ access.log.gz`,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return errors.New("no access log specified; usage: waypoint authz replay -f policies/ access.log")
+			}
+			return nil
+		},
+		RunE: r.run,
+	}
+	r.input.flags(c)
+	r.choice.flags(c)
+	r.logs.flags(c)
+	c.Flags().StringArrayVar(&r.before, "before", nil, "file or directory with the previous policies to compare "+
+		"against (repeatable)")
+	c.Flags().StringVar(&r.mode, "path-normalization", "", modeHelp)
+	c.Flags().StringVar(&r.pods, "pods", "", podsHelp)
+	c.Flags().StringVarP(&r.output, "output", "o", "text", "output format: text or json")
+	complete.Values(c, "output", "text", "json")
+	return c
+}
+
+func (r *replayRun) run(cmd *cobra.Command, files []string) error {
+	if r.output != "text" && r.output != "json" {
+		return fmt.Errorf("invalid --output %q: must be text or json", r.output)
+	}
+	if err := r.choice.read(); err != nil {
+		return err
+	}
+	after, err := r.policies(cmd, r.input)
+	if err != nil {
+		return err
+	}
+	var before *traffic.Policies
+	if len(r.before) > 0 {
+		old := r.input
+		old.files = r.before
+		if before, err = r.policies(cmd, old); err != nil {
+			return err
+		}
+	}
+	r.excluded = after.Set.Excluded
+	if before != nil {
+		r.excluded = append(r.excluded, before.Set.Excluded...)
+	}
+	if err := r.misspelt(); err != nil {
+		return err
+	}
+	out := replayResult{Report: &traffic.Report{}, NotDecided: map[string]int{}}
+	var enforced *traffic.Policies
+	if set := after.Set.WithDryRunsEnforced(); set != nil {
+		enforced = &traffic.Policies{Set: set, Choice: after.Choice, Pods: after.Pods, Paths: after.Paths}
+		out.DryRun = &traffic.Report{Groups: []*traffic.Group{}}
+	}
+	others := 0
+	called := map[istio.Object]bool{} // The zero Object stands for an unknown target.
+	stats, err := r.logs.read(cmd, files, func(e *traffic.Entry) error {
+		if !after.Concerns(e) {
+			others++
+			return nil
+		}
+		if len(after.Set.Skipped) > 0 || before != nil && len(before.Set.Skipped) > 0 {
+			o, _ := e.Object()
+			called[o] = true
+		}
+		a, err := after.Decide(e)
+		var was *traffic.Answer
+		if err == nil && before != nil {
+			var b traffic.Answer
+			b, err = before.Decide(e)
+			was = &b
+		}
+		if err == nil && enforced != nil {
+			var b traffic.Answer
+			if b, err = enforced.Decide(e); err == nil {
+				out.DryRun.Add(e, &a, b)
+			}
+		}
+		if wrong := (manifest.Errors)(nil); errors.As(err, &wrong) {
+			return err // a mistake in the policies
+		}
+		if err != nil {
+			if len(out.NotDecided) < 100 {
+				out.NotDecided[err.Error()]++
+			} else {
+				out.NotDecided["other reasons"]++
+			}
+			return nil //nolint:nilerr // it is counted
+		}
+		out.Add(e, was, a)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if others == stats.Entries {
+		return fmt.Errorf("none of the %d requests in the log was sent to %s", others, r.For)
+	}
+	out.Done()
+	if out.DryRun != nil {
+		out.DryRun.Done()
+	}
+	targets := targetsOf(r.For, r.namespace)
+	if r.For == "" && !called[istio.Object{}] {
+		targets = slices.Collect(maps.Keys(called))
+	}
+	out.SkippedInput = skippedFor(after.Set, targets...)
+	if before != nil {
+		out.SkippedInput = append(out.SkippedInput, skippedFor(before.Set, targets...)...)
+	}
+	out.Lines, out.Unread, out.Notes = stats.Lines, stats.Unread, after.Notes
+	if others > 0 {
+		out.Notes = append(out.Notes, fmt.Sprintf("requests skipped because they were not sent to %s: %d", r.For, others))
+	}
+	if r.output == "json" {
+		if err := writeJSON(cmd, out); err != nil {
+			return err
+		}
+	} else {
+		out.write(cmd.OutOrStdout(), before != nil)
+		out.SkippedInput.write(cmd.OutOrStdout(), "")
+		for _, note := range out.Notes {
+			fmt.Fprintln(cmd.ErrOrStderr(), "note:", note)
+		}
+	}
+	told(cmd.ErrOrStderr(), stats)
+	if out.SkippedInput.affectsResult() {
+		return exit(exitError)
+	}
+	if len(out.Groups)+len(out.NotDecided)+out.Unread > 0 {
+		return exit(exitDenied)
+	}
+	return nil
+}
+
+// policies reads one side.
+func (r *replayRun) policies(cmd *cobra.Command, in input) (*traffic.Policies, error) {
+	set, err := in.load(cmd)
+	if err != nil {
+		return nil, err
+	}
+	if len(set.Policies) == 0 {
+		return nil, noPolicies(set, "replay")
+	}
+	flags := subjectFlags{pods: r.pods}
+	p := &traffic.Policies{Set: set, Choice: r.Choice}
+	p.Choice.Namespace = in.namespace
+	if p.Pods, err = flags.podMode(); err != nil {
+		return nil, err
+	}
+	if p.Paths, err = normalization(set, r.mode); err != nil {
+		return nil, err
+	}
+	return p, p.Check()
+}
+
+// shown is how many groups are listed.
+const shown = 50
+
+func (r *replayResult) write(w io.Writer, compared bool) {
+	total := r.Allowed + r.Denied + r.Unknown
+	word := "requests"
+	if total == 1 {
+		word = "request"
+	}
+	fmt.Fprintf(w, "%d %s: %d allowed, %d denied", total, word, r.Allowed, r.Denied)
+	if r.Unknown > 0 {
+		fmt.Fprintf(w, ", %d undecided because the log lacks an attribute", r.Unknown)
+	}
+	fmt.Fprintln(w)
+	if compared && len(r.Groups) == 0 {
+		fmt.Fprintln(w, "no decisions changed")
+	}
+	for i, g := range r.Groups {
+		if i == shown {
+			rest := r.More
+			for _, g := range r.Groups[i:] {
+				rest += g.Count
+			}
+			fmt.Fprintf(w, "\nand %d requests in other groups (use -o json to see more)\n", rest)
+			break
+		}
+		writeGroup(w, g)
+	}
+	if !compared && r.Allowed > 0 {
+		fmt.Fprintln(w, "\nAllowed by")
+		by := slices.SortedFunc(maps.Keys(r.AllowedBy), func(a, b string) int { return cmp.Or(cmp.Compare(r.AllowedBy[b], r.AllowedBy[a]), cmp.Compare(a, b)) })
+		for _, rule := range by[:min(len(by), shown)] {
+			fmt.Fprintf(w, "%6d  %s\n", r.AllowedBy[rule], cmp.Or(rule, "default: no DENY policy matches, and there "+
+				"is no ALLOW policy"))
+		}
+	}
+	r.writeDryRun(w)
+	if len(r.NotDecided) > 0 {
+		fmt.Fprintln(w, "\nNot evaluated")
+		for _, why := range slices.Sorted(maps.Keys(r.NotDecided)) {
+			fmt.Fprintf(w, "%6d  %s\n", r.NotDecided[why], why)
+		}
+	}
+}
+
+// writeDryRun lists the decisions that enforcing the dry-run policies would change.
+func (r *replayResult) writeDryRun(w io.Writer) {
+	d := r.DryRun
+	if d == nil {
+		return
+	}
+	if len(d.Groups) == 0 {
+		fmt.Fprintln(w, "\nEnforcing the dry-run policies would change no decision")
+		return
+	}
+	fmt.Fprintf(w, "\nIf the dry-run policies were enforced: %d allowed, %d denied", d.Allowed, d.Denied)
+	if d.Unknown > 0 {
+		fmt.Fprintf(w, ", %d undecided", d.Unknown)
+	}
+	fmt.Fprintln(w)
+	for _, g := range d.Groups[:min(len(d.Groups), shown)] {
+		writeGroup(w, g)
+	}
+	if len(d.Groups) > shown {
+		fmt.Fprintln(w, "\nand more groups (use -o json to see them)")
+	}
+}
+
+func writeGroup(w io.Writer, g *traffic.Group) {
+	change := string(g.Verdict)
+	if g.Before != "" {
+		change = string(g.Before) + " -> " + change
+	}
+	what := "a connection"
+	if g.Summary {
+		what = "calls"
+	}
+	if g.Method != "" {
+		what = g.Method + " " + g.Path
+	}
+	fmt.Fprintf(w, "\n%6d  %s  %s", g.Count, change, printable(what))
+	if g.Service != "" {
+		fmt.Fprintf(w, " to %s", printable(g.Service))
+	}
+	if g.Client != "" {
+		fmt.Fprintf(w, " from %s", printable(g.Client))
+	}
+	if g.Failed > 0 {
+		fmt.Fprintf(w, " (%d also failed in the log)", g.Failed)
+	}
+	fmt.Fprintln(w)
+	why := g.Why
+	if g.Verdict == traffic.Unknown {
+		why = "the decision depends on the " + why
+	}
+	if why != "" {
+		fmt.Fprintf(w, "        %s\n", why)
+	}
+}

@@ -1,0 +1,110 @@
+package authzcmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
+	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
+)
+
+func suggestCommand() *cobra.Command {
+	var l logs
+	var in input
+	var target, output string
+	var least int
+	var dryRun bool
+	c := &cobra.Command{
+		Use:   "suggest <access.log>…",
+		Short: "Generate policies from observed traffic",
+		Long: `Generate policies that allow the traffic in an access log, or in the output of
+"waypoint authz observe". Clients that send the same requests share a rule.
+
+Numbers and other IDs in paths become {*}, as do segments with many different
+values. Requests that were denied or not found are omitted. Rare requests are
+listed in comments, and allowed if their client has an identity and few of them.
+
+If you pass the mesh's manifests with -f, each policy is written for the proxy
+that will enforce it. A Service with a waypoint gets a second policy that stops
+direct access to its pods. Pods in the input identify clients by their address.
+
+The command reads the same log formats as "waypoint authz replay". Use that
+command to check the generated policies.
+
+Exit codes: 0 on success, 2 if the log has no usable requests or on an error.`,
+		Example: `  kubectl logs -n shop deploy/waypoint | waypoint authz suggest - > policies/seen.yaml
+  waypoint authz replay -f policies/ access.log`,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) == 0 {
+				return errors.New("no access log specified; usage: waypoint authz suggest access.log")
+			}
+			return nil
+		},
+		RunE: func(cmd *cobra.Command, files []string) error {
+			if output != "text" && output != "json" {
+				return fmt.Errorf("invalid --output %q: must be text or json", output)
+			}
+			s := &traffic.Suggestion{Least: least}
+			if target != "" {
+				var err error
+				if s.For, err = manifest.ParseObject(target); err != nil {
+					return fmt.Errorf("--for: %w", err)
+				}
+				if s.For.Kind != "Service" {
+					return fmt.Errorf("invalid --for %q: must be a Service", target)
+				}
+			}
+			if len(in.files) > 0 {
+				var err error
+				if s.Mesh, err = in.loadAll(cmd); err != nil {
+					return err
+				}
+			}
+			stats, err := l.read(cmd, files, func(e *traffic.Entry) error {
+				s.Add(e)
+				return nil
+			})
+			if err != nil {
+				return err
+			}
+			policies := s.Policies()
+			told(cmd.ErrOrStderr(), stats)
+			if s.Identified {
+				fmt.Fprintln(cmd.ErrOrStderr(), "note:", traffic.IdentifiedNote)
+			}
+			for i := range policies {
+				policies[i].DryRun = dryRun
+			}
+			if len(policies) == 0 {
+				text := "cannot generate a policy: no request in the log is usable"
+				for why, n := range s.LeftOut {
+					text += fmt.Sprintf("\n  %d requests: %s", n, why)
+				}
+				return errors.New(text)
+			}
+			skipped := skippedForMesh(s.Mesh)
+			if output == "json" {
+				out := map[string]any{"policies": policies, "leftOut": s.LeftOut, "unread": stats.Unread}
+				if len(skipped) > 0 {
+					out["skippedInput"] = skipped
+				}
+				return cmp.Or(writeJSON(cmd, out), skipped.err())
+			}
+			skipped.write(cmd.OutOrStdout(), "# ")
+			return cmp.Or(traffic.WriteYAML(cmd.OutOrStdout(), policies, s.LeftOut), skipped.err())
+		},
+	}
+	l.flags(c)
+	in.flags(c)
+	c.Flags().StringVar(&target, "for", "", "destination for log entries that do not identify one, as "+
+		"Service/NAMESPACE/NAME")
+	c.Flags().IntVar(&least, "least", 0, "omit requests that occur fewer than this many times")
+	c.Flags().BoolVar(&dryRun, "dry-run", false, "annotate the policies with istio.io/dry-run, so that they are not enforced")
+	c.Flags().StringVarP(&output, "output", "o", "text", "output format: text (YAML with comments) or json")
+	complete.Values(c, "output", "text", "json")
+	return c
+}

@@ -1,0 +1,158 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
+)
+
+func TestRequest(t *testing.T) {
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		b, _ := io.ReadAll(r.Body)
+		switch r.URL.Path {
+		case "/missing":
+			http.Error(w, "not here", http.StatusNotFound)
+		case "/broken":
+			http.Error(w, "broken", http.StatusInternalServerError)
+		default:
+			_, _ = io.WriteString(w, r.Method+" "+r.URL.String()+" "+string(b))
+		}
+	}))
+	defer s.Close()
+	for _, c := range []struct{ method, path, body, want, err string }{
+		{"GET", "stats?filter=x", "", "GET /stats?filter=x", ""},
+		{"post", "/logging", "level=debug", "POST /logging level=debug", ""},
+		{"GET", "missing", "", "not here", ""},
+		{"GET", "broken", "", "", "received unsuccessful status code 500"},
+	} {
+		var out bytes.Buffer
+		err := request(context.Background(), &out, s.URL, c.method, c.path, c.body)
+		if c.err == "" && (err != nil || !strings.Contains(out.String(), c.want)) || c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err)) {
+			t.Errorf("%s %s: %q, %v", c.method, c.path, out.String(), err)
+		}
+	}
+	cmd := command()
+	cmd.SetArgs([]string{"request", "GET", "/", "--debug-port", "22"})
+	if err := cmd.Execute(); err == nil || !strings.Contains(err.Error(), "invalid --debug-port 22") {
+		t.Errorf("port 22: %v", err)
+	}
+}
+
+func TestWait(t *testing.T) {
+	var asked atomic.Int64
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if asked.Add(1) < 3 {
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	}))
+	defer s.Close()
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	if err := wait(ctx, s.Client(), s.URL, time.Millisecond); err != nil {
+		t.Error(err)
+	}
+	short, over := context.WithCancel(t.Context())
+	defer over()
+	asked.Store(0)
+	never := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if asked.Add(1) == 3 { // the time is up while an answer is waited for
+			over()
+			<-r.Context().Done()
+		}
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}))
+	defer never.Close()
+	if err := wait(short, never.Client(), never.URL, time.Millisecond); err == nil || !strings.Contains(err.Error(), "503") {
+		t.Errorf("never ready: %v", err)
+	}
+}
+
+func TestVersion(t *testing.T) {
+	for args, want := range map[string]string{"version": "compatible with Istio ", "version -s": version, "version -o json": `"version":"` + version} {
+		var out bytes.Buffer
+		cmd := command()
+		cmd.SetOut(&out)
+		cmd.SetArgs(strings.Fields(args))
+		if err := cmd.Execute(); err != nil || !strings.Contains(out.String(), want) {
+			t.Errorf("%s: %q, %v", args, out.String(), err)
+		}
+	}
+}
+
+func TestLogLevel(t *testing.T) {
+	for in, want := range map[string]slog.Level{
+		"": slog.LevelInfo, "default:info": slog.LevelInfo, "all:debug": slog.LevelDebug, "ads:debug,default:warn": slog.LevelWarn,
+		"error": slog.LevelError, "ads:debug": slog.LevelInfo, "default:none": slog.LevelError + 100,
+	} {
+		if got, wrong := logLevel(in); got != want || wrong != nil {
+			t.Errorf("%q: %v, want %v; wrong: %q", in, got, want, wrong)
+		}
+	}
+	if got, wrong := logLevel("default:verbose, ads:trace,WARN"); got != slog.LevelWarn || !slices.Equal(wrong, []string{"default:verbose", "ads:trace"}) {
+		t.Errorf("levels that do not exist: %v, %q", got, wrong)
+	}
+}
+
+func TestRevisionOfAnInstalledModule(t *testing.T) {
+	for version, want := range map[string]string{
+		"v0.0.0-20261221184826-4771802abcde": "4771802abcde", "v0.2.1-0.20261221184826-4771802abcde": "4771802abcde",
+		"v0.2.0": "v0.2.0", "v0.3.0-rc.1": "v0.3.0-rc.1", "(devel)": unknown, "": unknown,
+	} {
+		if got := moduleRevision(version); got != want {
+			t.Errorf("%q: %s, want %s", version, got, want)
+		}
+	}
+}
+
+func TestProxyHelp(t *testing.T) {
+	var out bytes.Buffer
+	cmd := command()
+	cmd.SetOut(&out)
+	cmd.SetArgs([]string{"proxy", "waypoint", "--help"})
+	if err := cmd.Execute(); err != nil || !strings.Contains(out.String(), "--log_output_level") {
+		t.Errorf("%q, %v", out.String(), err)
+	}
+}
+
+// A role that is not ours, and a pod whose labels do not name a Gateway, end the process before anything is served.
+func TestProxyRefusesToStart(t *testing.T) {
+	for why, args := range map[string][]string{
+		`role "sidecar"`: {"sidecar", "--domain", "default.svc.cluster.local"},
+		"gateway":        {"waypoint", "--domain", "default.svc.cluster.local"},
+	} {
+		if err := proxy(context.Background(), args, nil); err == nil || !strings.Contains(err.Error(), why) {
+			t.Errorf("%v: %v", args, err)
+		}
+	}
+}
+
+// What the bootstrap reads and nobody acts on is said, and what is at its default is not.
+func TestSettingsLeftOut(t *testing.T) {
+	b := &bootstrap.Bootstrap{}
+	if got := leftOut(b); len(got) != 0 {
+		t.Errorf("nothing is set: %v", got)
+	}
+	b.CompliancePolicy, b.Discovery.SendTokenInPlaintext = "pqc", true
+	if got := leftOut(b); len(got) != 2 {
+		t.Errorf("two settings: %v", got)
+	}
+}
+
+// An istiod that allows fewer pings than Istio's own is asked as often as the pod's environment says.
+func TestKeepalive(t *testing.T) {
+	b := &bootstrap.Bootstrap{}
+	b.Discovery.KeepaliveInterval, b.Discovery.KeepaliveTimeout = 5*time.Minute, 20*time.Second
+	if c := xdsConfig(b); c.Keepalive != 5*time.Minute || c.KeepaliveTimeout != 20*time.Second {
+		t.Errorf("%v, %v", c.Keepalive, c.KeepaliveTimeout)
+	}
+}

@@ -1,0 +1,276 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
+	"github.com/gowaypoint/gowaypoint/internal/cli/conformance"
+)
+
+// conformanceFlags are where the configuration, the waypoint and its clients' identities come from.
+type conformanceFlags struct {
+	conformance.Options
+	namespace, output         string
+	files                     []string
+	cluster                   clusterFlags
+	waypoint, from            string
+	caCert, caKey             string
+	istioNamespace, trustName string
+	istiod, admin             string
+	perSecond                 float64
+	dryRun                    bool
+}
+
+func conformanceCommand() *cobra.Command {
+	f := &conformanceFlags{}
+	c := &cobra.Command{
+		Use:   "conformance [GATEWAY]",
+		Short: "Verify that a live waypoint enforces its policies",
+		Long: `Generate test requests from a waypoint's AuthorizationPolicies, send them through
+the waypoint with the matching client identities, and compare its decisions with
+the policies. This works with any waypoint that istiod configures, including
+Envoy. GATEWAY defaults to "waypoint".
+
+By default, the command sends no request that could reach an application. Use
+--path to permit specific paths, --probe to permit any request to specific
+Services, or --send-all to permit everything. On a non-HTTP port, the test opens
+a connection and sends an empty line. Every HTTP request has the header
+` + conformance.Marker + `.
+
+The command uses kubectl to read the configuration, connect to the waypoint and
+obtain client certificates. You need permission to create tokens for the clients'
+service accounts (kubectl create token). With --filename, --waypoint, --ca-cert
+and --ca-key, no cluster access is needed.
+
+Exit codes: 0 if all decisions match the policies, 1 if any differs, 2 if the
+test could not be completed.`,
+		Example: `  waypoint conformance matrix -n shop | kubectl apply -f -   # create test policies and Services
+  waypoint conformance -n shop --probe 'Service/shop/conformance-*'
+  waypoint conformance -n shop --dry-run                     # list the requests without sending them
+  waypoint conformance -n shop --path '/healthz'             # permit requests for this path
+  waypoint conformance -n shop --probe Service/shop/echo -o junit > report.xml`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			f.Gateway = f.namespace + "/" + cmp.Or(strings.Join(args, ""), "waypoint")
+			return f.run(cmd)
+		},
+	}
+	p := c.Flags()
+	p.StringVarP(&f.namespace, "namespace", "n", "default", "namespace of the Gateway")
+	p.StringSliceVar(&f.Services, "for", nil, "Services to test, as Service/NAMESPACE/NAME (default: all that use "+
+		"the waypoint)")
+	p.StringArrayVar(&f.Paths, "path", nil, "path that may be sent to applications; a trailing * matches a prefix "+
+		"(repeatable)")
+	p.StringSliceVar(&f.Probes, "probe", nil, "Services that are safe to receive every test request, as Service/NAMESPACE/NAME")
+	p.BoolVar(&f.Everything, "send-all", false, "permit any request; those that the policies allow will reach your "+
+		"applications")
+	p.BoolVar(&f.dryRun, "dry-run", false, "list the requests without sending them")
+	p.IntVar(&f.Limit, "limit", conformance.DefaultLimit, "maximum number of requests per Service")
+	p.Float64Var(&f.perSecond, "rate", conformance.DefaultPerSecond, "requests per second")
+	p.StringVar(&f.Only, "only", "", "send only the request with this ID")
+	p.StringVarP(&f.output, "output", "o", "text", "output format: text, json or junit")
+	p.StringArrayVarP(&f.files, "filename", "f", nil, "manifest file or directory to read instead of the cluster's "+
+		"configuration (repeatable)")
+	p.StringVar(&f.waypoint, "waypoint", "", "host:port of the waypoint's HBONE port (default: use kubectl port-forward)")
+	p.StringVar(&f.admin, "admin", "", "host:port of the waypoint's admin port, used to check which policy decided "+
+		"(default: use kubectl port-forward)")
+	p.StringVar(&f.from, "from", "127.0.0.1", "source IP that the waypoint sees for the test requests")
+	p.StringVar(&f.caCert, "ca-cert", "", "PEM file with the mesh's CA certificate, used to sign client certificates")
+	p.StringVar(&f.caKey, "ca-key", "", "PEM file with the private key for --ca-cert")
+	f.cluster.register(c)
+	complete.Values(c, "output", "text", "json", "junit")
+	p.StringVar(&f.istiod, "istiod", "", "host:port of istiod's certificate service, usually port 15012 (default: "+
+		"use kubectl port-forward)")
+	p.StringVar(&f.istioNamespace, "istio-namespace", "istio-system", "namespace of istiod")
+	c.AddCommand(matrixCommand())
+	p.StringVar(&f.trustName, "waypoint-identity", "", "SPIFFE identity to expect from the waypoint (default: that "+
+		"of the Gateway's pods; with --waypoint, any mesh identity)")
+	return c
+}
+
+func (f *conformanceFlags) run(cmd *cobra.Command) error {
+	if f.output != "text" && f.output != "json" && f.output != "junit" {
+		return usageError{fmt.Errorf("invalid --output %q: must be text, json or junit", f.output)}
+	}
+	if (f.caCert == "") != (f.caKey == "") {
+		return usageError{errors.New("--ca-cert and --ca-key must be used together")}
+	}
+	for _, a := range []struct {
+		flag     string
+		address  *string
+		standard uint16
+	}{{"--waypoint", &f.waypoint, 15008}, {"--admin", &f.admin, adminPort}, {"--istiod", &f.istiod, 15012}} {
+		var err error
+		if *a.address == "" {
+			continue
+		}
+		if *a.address, err = hostPort(*a.address, a.standard); err != nil {
+			return usageError{fmt.Errorf("%s: %w", a.flag, err)}
+		}
+	}
+	ctx, cancel := context.WithCancel(cmd.Context())
+	defer cancel()
+	cluster := &conformance.Cluster{Kubectl: f.cluster.command(), IstioNamespace: f.istioNamespace}
+	defer cluster.Close()
+	plan, err := f.plan(ctx, cmd, cluster)
+	if err != nil {
+		return usageError{err}
+	}
+	out := cmd.OutOrStdout()
+	if f.dryRun || len(plan.Requests) == 0 {
+		if f.output == "json" {
+			err = indented(cmd, plan)
+		} else {
+			err = plan.Show(out)
+		}
+		if err == nil && !f.dryRun {
+			return usageError{errors.New("no requests are permitted: use --path, --probe or --send-all to permit some")}
+		}
+		return err
+	}
+	client, err := f.client(ctx, cluster)
+	if err != nil {
+		return usageError{err}
+	}
+	defer client.Close()
+	var decisions *conformance.Decisions
+	if f.admin != "" {
+		if decisions, err = conformance.Follow(ctx, f.admin); err != nil {
+			return usageError{err}
+		}
+	}
+	results, err := conformance.Run(ctx, plan, client, f.perSecond)
+	if err != nil {
+		return usageError{err}
+	}
+	decisions.Compare(results)
+	switch f.output {
+	case "json":
+		err = indented(cmd, struct {
+			*conformance.Plan
+			Requests []conformance.Result `json:"requests"`
+		}{plan, results})
+	case "junit":
+		err = conformance.JUnit(out, plan, results)
+	default:
+		err = conformance.Text(out, plan, results)
+	}
+	switch {
+	case err != nil:
+		return err
+	case conformance.Count(results, conformance.Differs) > 0:
+		return exitCode(1)
+	case conformance.Count(results, conformance.Agrees) == 0, conformance.Count(results, conformance.NoVerdict) > 0:
+		return exitCode(2)
+	}
+	return nil
+}
+
+func indented(cmd *cobra.Command, v any) error {
+	e := json.NewEncoder(cmd.OutOrStdout())
+	e.SetIndent("", "  ")
+	return e.Encode(v)
+}
+
+// plan reads the configuration and says what to ask.
+func (f *conformanceFlags) plan(ctx context.Context, cmd *cobra.Command, cluster *conformance.Cluster) (*conformance.Plan, error) {
+	var err error
+	if f.From, err = netip.ParseAddr(f.from); err != nil {
+		return nil, fmt.Errorf("--from: %w", err)
+	}
+	var set *manifest.Set
+	if len(f.files) > 0 {
+		set, err = manifest.Load(f.files, manifest.Options{Stdin: cmd.InOrStdin(), Namespace: f.namespace})
+	} else {
+		if err := cluster.CheckGateway(ctx, f.namespace, f.Gateway[len(f.namespace)+1:]); err != nil {
+			return nil, err
+		}
+		objects, notes, readErr := cluster.Configuration(ctx, f.namespace)
+		if readErr != nil {
+			return nil, readErr
+		}
+		for _, n := range notes {
+			fmt.Fprintln(cmd.ErrOrStderr(), "note:", n)
+		}
+		var sources []manifest.Source
+		for i, o := range objects {
+			sources = append(sources, manifest.Source{Name: fmt.Sprintf("cluster-%d.json", i), Data: o})
+		}
+		set, err = manifest.Read(sources, manifest.Options{Namespace: f.namespace})
+	}
+	if err == nil && f.caCert == "" && len(f.files) == 0 {
+		f.Accounts, err = cluster.Accounts(ctx, f.namespace)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return conformance.Make(set, f.Options)
+}
+
+// client finds the way to the waypoint, and who makes the certificates.
+func (f *conformanceFlags) client(ctx context.Context, cluster *conformance.Cluster) (*conformance.Client, error) {
+	c := &conformance.Client{Waypoint: f.waypoint, Identity: f.trustName}
+	gateway := f.Gateway[strings.Index(f.Gateway, "/")+1:]
+	var err error
+	if c.Waypoint == "" {
+		if c.Identity == "" { // so that it is this waypoint that answers
+			if c.Identity, err = cluster.Identity(ctx, f.namespace, gateway); err != nil {
+				return nil, err
+			}
+		}
+		if c.Waypoint, err = cluster.Forward(ctx, f.namespace, "deployment/"+gateway, 15008); err != nil {
+			return nil, err
+		}
+		if f.admin, err = cluster.Forward(ctx, f.namespace, "deployment/"+gateway, 15000); err != nil {
+			return nil, err
+		}
+	}
+	if f.caCert != "" {
+		c.Issuer, err = conformance.LoadFiles(f.caCert, f.caKey)
+		return c, err
+	}
+	istiod := &conformance.Istiod{
+		ServerName: "istiod." + f.istioNamespace + ".svc",
+		Token:      func(namespace, account string) (string, error) { return cluster.Token(ctx, namespace, account) },
+	}
+	if istiod.Roots, err = cluster.Roots(ctx, f.namespace); err != nil {
+		return nil, err
+	}
+	c.Issuer, istiod.Address = istiod, f.istiod
+	if istiod.Address == "" {
+		istiod.Address, err = cluster.Forward(ctx, f.istioNamespace, "service/istiod", 15012)
+	}
+	return c, err
+}
+
+func matrixCommand() *cobra.Command {
+	var namespace string
+	c := &cobra.Command{
+		Use:   "matrix [GATEWAY]",
+		Short: "Generate test policies and Services for waypoint conformance",
+		Long: `Print manifests that exercise every AuthorizationPolicy field and match type, for
+both ALLOW and DENY, plus one policy that targets the Gateway. Each policy has its
+own Service without pods, so test requests reach no application. All resource
+names start with "` + conformance.MatrixPrefix + `".`,
+		Example: `  waypoint conformance matrix -n shop | kubectl apply -f -
+  waypoint conformance -n shop --probe 'Service/shop/` + conformance.MatrixPrefix + `*'
+  waypoint conformance matrix -n shop | kubectl delete -f -`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			_, err := fmt.Fprint(cmd.OutOrStdout(), conformance.Matrix(namespace, cmp.Or(strings.Join(args, ""), "waypoint")))
+			return err
+		},
+	}
+	c.Flags().StringVarP(&namespace, "namespace", "n", "default", "namespace of the Gateway and of the generated "+
+		"resources")
+	return c
+}

@@ -1,0 +1,125 @@
+package conformance
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+)
+
+// Cluster is a Kubernetes cluster with Istio.
+type Cluster struct {
+	Kubectl kubectl.Command
+	// IstioNamespace is istiod's; default istio-system.
+	IstioNamespace string
+
+	tunnels []*kubectl.Tunnel
+}
+
+// Forward forwards a local port to a port of target until Close is called, and
+// returns the local address.
+func (c *Cluster) Forward(ctx context.Context, namespace, target string, port int) (string, error) {
+	tunnel, err := c.Kubectl.Forward(ctx, namespace, target, port)
+	if err != nil {
+		return "", err
+	}
+	c.tunnels = append(c.tunnels, tunnel)
+	return tunnel.Address, nil
+}
+
+// Close stops all port forwarding.
+func (c *Cluster) Close() {
+	for _, tunnel := range c.tunnels {
+		tunnel.Close()
+	}
+}
+
+// CheckGateway returns an error if the Gateway does not exist.
+func (c *Cluster) CheckGateway(ctx context.Context, namespace, gateway string) error {
+	out, err := c.Kubectl.Run(ctx, "", "get", "gateways.gateway.networking.k8s.io", "-n", namespace,
+		"-o", "jsonpath={.items[*].metadata.name}")
+	names := strings.Fields(string(out))
+	if err != nil || slices.Contains(names, gateway) {
+		return err
+	}
+	hint := "check the namespace (-n)"
+	if len(names) > 0 {
+		hint = "existing Gateways: " + strings.Join(names, ", ")
+	}
+	return fmt.Errorf("the Gateway %s does not exist in namespace %s; %s", gateway, namespace, hint)
+}
+
+// configuration are the kinds that say what a waypoint has to enforce. A namespace's admin may not read all of them everywhere.
+var configuration = []string{
+	"authorizationpolicies.security.istio.io", "requestauthentications.security.istio.io", "services", "serviceentries.networking.istio.io",
+	"gateways.gateway.networking.k8s.io",
+}
+
+// Configuration is what a waypoint of a namespace has to enforce, as Kubernetes objects in JSON. notes say what could not be read.
+func (c *Cluster) Configuration(ctx context.Context, namespace string) (objects [][]byte, notes []string, err error) {
+	for _, kind := range configuration {
+		b, err := c.Kubectl.Run(ctx, "", "get", kind, "--all-namespaces", "-o", "json")
+		if err != nil {
+			if b, err = c.Kubectl.Run(ctx, "", "get", kind, "-n", namespace, "-o", "json"); err != nil {
+				return nil, nil, err
+			}
+			notes = append(notes, fmt.Sprintf("%s can be read only in namespace %s, so resources in other namespaces "+
+				"that affect this waypoint are not considered", kind, namespace))
+		}
+		objects = append(objects, b)
+	}
+	b, err := c.Kubectl.Run(ctx, "", "get", "namespaces", "-o", "json")
+	if err != nil {
+		if b, err = c.Kubectl.Run(ctx, "", "get", "namespace", namespace, "-o", "json"); err != nil {
+			return nil, nil, err
+		}
+	}
+	objects = append(objects, b)
+	if b, err = c.Kubectl.Run(ctx, "", "get", "configmap", "istio", "-n", c.IstioNamespace, "-o", "json"); err != nil {
+		notes = append(notes, "cannot read the mesh configuration (ConfigMap "+c.IstioNamespace+"/istio); assuming Istio's defaults")
+	} else {
+		objects = append(objects, b)
+	}
+	return objects, notes, nil
+}
+
+// Accounts are the service accounts that can be seen, as <namespace>/<name>.
+func (c *Cluster) Accounts(ctx context.Context, namespace string) ([]string, error) {
+	list := []string{"get", "serviceaccounts", "-o", `jsonpath={range .items[*]}{.metadata.namespace}/{.metadata.name}{"\n"}{end}`}
+	b, err := c.Kubectl.Run(ctx, "", append(list, "--all-namespaces")...)
+	if err != nil {
+		b, err = c.Kubectl.Run(ctx, "", append(list, "-n", namespace)...)
+	}
+	return strings.Fields(string(b)), err
+}
+
+// Identity is whom the pods of a waypoint prove to be, for Client.Identity: their service account is the Gateway's name unless somebody has chosen another.
+func (c *Cluster) Identity(ctx context.Context, namespace, gateway string) (string, error) {
+	account, err := c.Kubectl.Run(ctx, "", "get", "deployment", gateway, "-n", namespace, "-o", "jsonpath={.spec.template.spec.serviceAccountName}")
+	return "ns/" + namespace + "/sa/" + cmp.Or(string(account), "default"), err
+}
+
+// Roots are the mesh's roots in PEM, which istiod puts into each namespace.
+func (c *Cluster) Roots(ctx context.Context, namespace string) ([]byte, error) {
+	b, err := c.Kubectl.Run(ctx, "", "get", "configmap", "istio-ca-root-cert", "-n", namespace, "-o", "json")
+	if err != nil {
+		return nil, err
+	}
+	var m struct {
+		Data map[string]string `json:"data"`
+	}
+	if err := json.Unmarshal(b, &m); err != nil {
+		return nil, err
+	}
+	return []byte(m.Data["root-cert.pem"]), nil
+}
+
+// Token makes a token for istiod's CA.
+func (c *Cluster) Token(ctx context.Context, namespace, account string) (string, error) {
+	b, err := c.Kubectl.Run(ctx, "", "create", "token", account, "-n", namespace, "--audience", "istio-ca")
+	return strings.TrimSpace(string(b)), err
+}

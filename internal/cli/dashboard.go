@@ -1,0 +1,75 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+)
+
+func dashboardCommand() *cobra.Command {
+	var f observeFlags
+	var listen string
+	c := &cobra.Command{
+		Use:   "dashboard [GATEWAY]",
+		Short: "Serve the admin UI for all replicas of a waypoint",
+		Long: `Serve the admin UI on this machine, with the merged data of all of the waypoint's
+pods. The dashboard is read-only and accepts only local requests. It runs until
+you interrupt it.
+
+GATEWAY defaults to the namespace's only waypoint, or to "waypoint". You need
+kubectl, and permission to list pods and to create pods/portforward.`,
+		Example: `  waypoint dashboard -n shop
+  waypoint dashboard -n shop cart-waypoint --listen localhost:8000`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			listener, err := listenLoopback(listen)
+			if err != nil {
+				return err
+			}
+			defer func() { _ = listener.Close() }()
+			return f.follow(c, args, func(ctx context.Context, set *replicas.Set) error {
+				server := &http.Server{Handler: admin.Dashboard(set), ReadHeaderTimeout: 10 * time.Second}
+				defer context.AfterFunc(ctx, func() { _ = server.Close() })()
+				fmt.Fprintf(c.OutOrStdout(), "Waypoint %s: %s\nDashboard: http://%s/\nPress Ctrl+C to stop.\n",
+					set.Name(), set.Top(ctx).Replicas, listener.Addr())
+				return server.Serve(listener)
+			})
+		},
+	}
+	f.register(c)
+	c.Flags().StringVar(&listen, "listen", "", "loopback address for the dashboard (default 127.0.0.1:15080, or a "+
+		"free port if it is in use)")
+	return c
+}
+
+// dashboardPort differs from the admin port, so that a dashboard does not get
+// in the way of kubectl port-forward.
+const dashboardPort = 15080
+
+// listenLoopback opens the dashboard's port. The dashboard has no
+// authentication, so other addresses are rejected.
+func listenLoopback(text string) (net.Listener, error) {
+	if text == "" {
+		if listener, err := net.Listen("tcp", address("127.0.0.1", dashboardPort)); err == nil {
+			return listener, nil
+		}
+		text = "127.0.0.1:0"
+	}
+	hostAndPort, err := hostPort(text, dashboardPort)
+	if err != nil {
+		return nil, usageError{fmt.Errorf("--listen: %w", err)}
+	}
+	if host, _, _ := net.SplitHostPort(hostAndPort); host != "localhost" && !net.ParseIP(host).IsLoopback() {
+		return nil, usageError{errors.New("--listen must be a loopback address, because the dashboard has no " +
+			"authentication")}
+	}
+	return net.Listen("tcp", hostAndPort)
+}

@@ -1,0 +1,80 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/internal/demo"
+)
+
+// addresses reads those that the user has named.
+func addresses(o *demo.Options) (err error) {
+	if o.Listen != "" {
+		if o.Listen, err = listenAddress(o.Listen, 8080); err != nil {
+			return fmt.Errorf("--listen: %w", err)
+		}
+	}
+	for name, address := range o.Backends {
+		if o.Backends[name], err = hostPort(address, 0); err != nil {
+			return fmt.Errorf("--backend %s: %w", name, err)
+		}
+	}
+	return nil
+}
+
+func demoCommand(extensions []extend.Extension) *cobra.Command {
+	o := demo.Options{Extensions: extensions, Version: version, Admin: adminSources}
+	var once bool
+	var begin string
+	c := &cobra.Command{
+		Use:   "demo",
+		Short: "Run a waypoint and a small mesh locally, without a cluster",
+		Long: `Run the waypoint on loopback with an embedded control plane, a CA, a client and a
+hello-world service.
+
+Use -f to load your own manifests. The demo reloads them when they change. A
+single policy or route is enough: the demo adds its built-in manifests and
+generates any Services and clients that yours refer to. If your manifests include
+a Gateway, they are treated as the complete mesh.`,
+		Example: `  waypoint demo -f policy.yaml
+  waypoint demo --init mesh/ && waypoint demo -f mesh/
+  waypoint demo -f policy.yaml --backend cart=localhost:3000`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			o.Out = cmd.OutOrStdout()
+			if err := addresses(&o); err != nil {
+				return usageError{err}
+			}
+			if begin != "" {
+				if err := demo.Init(begin); err != nil {
+					return err
+				}
+				fmt.Fprintf(o.Out, "wrote the demo manifests to %[1]s; run them with: waypoint demo -f %[1]s\n", begin)
+				return nil
+			}
+			if !once {
+				return demo.Run(cmd.Context(), o)
+			}
+			err := demo.Once(cmd.Context(), o)
+			if errors.Is(err, demo.ErrUnexpected) {
+				return exitCode(1) // the table has said it
+			}
+			return err
+		},
+	}
+	c.Flags().StringArrayVarP(&o.Paths, "filename", "f", nil, "manifest file or directory with policies, routes, plugins, "+
+		"Services, workloads or a Gateway (repeatable)")
+	c.Flags().StringVar(&begin, "init", "", "write the built-in manifests to this directory and exit")
+	c.Flags().StringToStringVar(&o.Backends, "backend", nil, "use your own local server as a Service's backend, such "+
+		"as cart=localhost:3000")
+	c.Flags().BoolVar(&once, "once", false, "run a built-in scenario, print the results and exit (with code 1 if a "+
+		"response is unexpected)")
+	c.Flags().StringVar(&o.Listen, "listen", "", "address for test requests (default 127.0.0.1:8080, or a free port "+
+		"if it is in use)")
+	c.Flags().StringVar(&o.AccessLog, "access-log", "", "write the access log to this file, for example for waypoint "+
+		"authz replay")
+	return c
+}

@@ -1,0 +1,58 @@
+package cli
+
+import (
+	"slices"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+)
+
+// normalizeFlag maps the earlier spellings of --filename to the current one, so
+// that existing scripts keep working while the help shows a single name.
+func normalizeFlag(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+	if name == "file" || name == "files" {
+		return "filename"
+	}
+	return pflag.NormalizedName(name)
+}
+
+// clusterFlags select the cluster for a command that runs kubectl.
+type clusterFlags struct {
+	kubectl             []string
+	context, kubeconfig string
+}
+
+// register adds the flags to c.
+func (f *clusterFlags) register(c *cobra.Command) {
+	flags := c.Flags()
+	flags.StringVar(&f.context, "context", "", "kubeconfig context to use (default: the current context)")
+	flags.StringVar(&f.kubeconfig, "kubeconfig", "", "path to the kubeconfig file (default: kubectl's default)")
+	flags.StringSliceVar(&f.kubectl, "kubectl", kubectl.Default,
+		"kubectl command and extra arguments, separated by commas, such as kubectl,--as,admin")
+}
+
+// command returns the kubectl command with the arguments that select the cluster.
+func (f *clusterFlags) command() kubectl.Command {
+	k := slices.Clone(f.kubectl)
+	if len(k) == 0 {
+		k = slices.Clone(kubectl.Default)
+	}
+	if f.kubeconfig != "" {
+		k = append(k, "--kubeconfig", f.kubeconfig)
+	}
+	if f.context != "" {
+		k = append(k, "--context", f.context)
+	}
+	return k
+}
+
+// addGroup adds commands to parent under a heading in its help.
+func addGroup(parent *cobra.Command, title string, commands ...*cobra.Command) {
+	parent.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
+	for _, c := range commands {
+		c.GroupID = title
+		parent.AddCommand(c)
+	}
+}

@@ -1,0 +1,190 @@
+package cli
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// allCommands returns c and its visible descendants, in the order of the help.
+func allCommands(c *cobra.Command) []*cobra.Command {
+	all := []*cobra.Command{c}
+	for _, sub := range c.Commands() {
+		if !sub.Hidden {
+			all = append(all, allCommands(sub)...)
+		}
+	}
+	return all
+}
+
+// runCommand runs the command line and returns its output and exit code.
+func runCommand(t *testing.T, args ...string) (string, int) {
+	t.Helper()
+	var out bytes.Buffer
+	root := command()
+	root.SetArgs(args)
+	root.SetOut(&out)
+	root.SetErr(&out)
+	code := run(t.Context(), root)
+	return out.String(), code
+}
+
+func TestFilenameFlag(t *testing.T) {
+	var found []string
+	for _, c := range allCommands(command()) {
+		f := c.Flags().ShorthandLookup("f")
+		if f == nil {
+			if c.Flags().Lookup("filename") != nil {
+				t.Errorf("%s: --filename has no shorthand -f", c.CommandPath())
+			}
+			continue
+		}
+		found = append(found, c.Name())
+		if err := c.ParseFlags([]string{"-f", "a", "--filename", "b,c", "--file", "d", "--files=e"}); err != nil {
+			t.Fatalf("%s: %v", c.CommandPath(), err)
+		}
+		list, ok := f.Value.(pflag.SliceValue)
+		if f.Name != "filename" || !ok || !slices.Equal(list.GetSlice(), []string{"a", "b,c", "d", "e"}) {
+			t.Errorf("%s: -f is --%s with value %s; want --filename with all four values", c.CommandPath(), f.Name, f.Value)
+		}
+	}
+	for _, name := range []string{"check", "lint", "conformance", "demo", "preflight"} {
+		if !slices.Contains(found, name) {
+			t.Errorf("%s has no -f", name)
+		}
+	}
+}
+
+func TestPreflightReadsOneFile(t *testing.T) {
+	for args, want := range map[string]string{
+		"-f missing.json":     "open missing.json",
+		"-f a.json -f b.json": "only one config_dump",
+		"-f a.json b.json":    "only one config_dump",
+	} {
+		out, code := runCommand(t, strings.Fields("preflight "+args)...)
+		if code != 2 || !strings.Contains(out, want) {
+			t.Errorf("preflight %s: exit code %d, output %q; want 2 and %q", args, code, out, want)
+		}
+	}
+}
+
+// Every command that runs kubectl passes --context and --kubeconfig on to it.
+func TestClusterFlags(t *testing.T) {
+	if runtime.GOOS == "windows" && os.Getenv("CI") != "true" {
+		t.Skip("the fake kubectl is a shell script, which Windows cannot run")
+	}
+	script := filepath.Join(t.TempDir(), "kubectl.sh")
+	if err := os.WriteFile(script, []byte(`echo "called with $*" >&2; exit 1`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	required := map[string]string{
+		"apply": "--service-account a --image a/b", "canary": "0% --service-account a",
+		"status": "gw", "delete": "gw", "conformance": "", "top": "", "tap": "", "dashboard": "",
+	}
+	for _, c := range allCommands(command()) {
+		args, known := required[c.Name()]
+		if !known && c.Flags().Lookup("kubectl") == nil {
+			continue
+		}
+		line := strings.Fields(c.Name() + " " + args + " --context lab --kubeconfig lab.yaml")
+		out, _ := runCommand(t, append(line, "--kubectl", "sh,"+script)...)
+		if want := "called with --kubeconfig lab.yaml --context lab get"; !strings.Contains(out, want) {
+			t.Errorf("%s printed %q, want %q", c.CommandPath(), out, want)
+		}
+	}
+}
+
+func TestCommandsAreGrouped(t *testing.T) {
+	for _, c := range allCommands(command()) {
+		if c.HasParent() && len(c.Parent().Commands()) > 1 && !c.Parent().ContainsGroup(c.GroupID) && c.Name() != "version" {
+			t.Errorf("%s is not in a group", c.CommandPath())
+		}
+	}
+}
+
+// A flag whose help lists its values ("format: text or json") completes them.
+func TestFlagValuesAreCompleted(t *testing.T) {
+	choices := regexp.MustCompile(`: (\w+(?:, \w+)* or \w+|json) *$`)
+	remarks := regexp.MustCompile(` \([^)]*\)`)
+	checked := 0
+	for _, c := range allCommands(command()) {
+		c.Flags().VisitAll(func(f *pflag.Flag) {
+			m := choices.FindStringSubmatch(remarks.ReplaceAllString(f.Usage, ""))
+			if m == nil {
+				if f.Name == "output" {
+					t.Errorf("%s: the help of --output does not list the formats", c.CommandPath())
+				}
+				return
+			}
+			checked++
+			args := slices.Concat([]string{cobra.ShellCompRequestCmd}, strings.Fields(c.CommandPath())[1:])
+			out, _ := runCommand(t, append(args, "--"+f.Name, "")...)
+			offered, _, _ := strings.Cut(out, "\n:")
+			want := strings.Fields(strings.NewReplacer(",", "", " or ", " ").Replace(m[1]))
+			if got := strings.Fields(offered); !slices.Equal(got, want) {
+				t.Errorf("%s --%s completes %q, want %q", c.CommandPath(), f.Name, got, want)
+			}
+		})
+	}
+	if checked < 20 {
+		t.Errorf("only %d flags list their values", checked)
+	}
+	if out, _ := runCommand(t, cobra.ShellCompRequestCmd, "authz", "lint", "--disable", ""); !strings.Contains(out, "path-bypass\n") {
+		t.Errorf("lint --disable completes %q, want the rule IDs", out)
+	}
+}
+
+const cliReferenceIntro = `# Command-line reference
+
+<!-- Generated from the help texts. To update it, run: go test ./internal/cli -run TestCLIReference -update -->
+
+This page contains the ` + "`--help`" + ` text of every command. To set up shell completion, run
+` + "`waypoint completion --help`" + `.
+
+## Exit codes
+
+| Code | Meaning |
+|---|---|
+| 0 | The command succeeded. |
+| 1 | The command ran and the result is negative: a denied request, a failed check, a lint finding or a difference. |
+| 2 | The flags, arguments or input are invalid. ` + "`authz`, `preflight` and `conformance`" + ` also use 2 when they cannot produce a result. |
+| 255 | Any other error, such as an unreachable cluster or admin port. This is the code that pilot-agent uses. |
+
+## Commands
+
+| Command | Purpose |
+|---|---|
+`
+
+// TestCLIReference checks that docs/reference/cli.md matches the help texts.
+func TestCLIReference(t *testing.T) {
+	var index, sections strings.Builder
+	for _, c := range allCommands(command())[1:] {
+		name := c.CommandPath()
+		fmt.Fprintf(&index, "| [`%s`](#%s) | %s |\n", name, strings.ReplaceAll(name, " ", "-"), c.Short)
+		help, code := runCommand(t, append(strings.Fields(name)[1:], "--help")...)
+		if code != 0 {
+			t.Fatalf("%s --help: exit code %d\n%s", name, code, help)
+		}
+		fmt.Fprintf(&sections, "\n## %s\n\n```text\n%s\n```\n", name, strings.TrimSpace(help))
+	}
+	const file = "../../docs/reference/cli.md"
+	want := cliReferenceIntro + index.String() + sections.String()
+	if *update {
+		if err := os.WriteFile(file, []byte(want), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if got, err := os.ReadFile(file); err != nil || string(got) != want {
+		t.Errorf("%s is out of date (read error: %v); run this test with -update", file, err)
+	}
+}

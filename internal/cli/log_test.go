@@ -1,0 +1,73 @@
+package cli
+
+import (
+	"bufio"
+	"log/slog"
+	"os"
+	"strings"
+	"testing"
+	"time"
+)
+
+// The log's reader hangs: nothing that logs waits for it. When it reads again, the log says how much is missing.
+func TestNobodyReadsTheLog(t *testing.T) {
+	reader, writer, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _, _ = reader.Close(), writer.Close() }()
+	log, files := processLog(writer, false, new(slog.LevelVar))
+
+	written := make(chan struct{})
+	go func() {
+		defer close(written)
+		text := strings.Repeat("x", 1000)
+		for range 10_000 { // 10 MB, more than the pipe and the buffer hold
+			log.Info(text)
+		}
+	}()
+	select {
+	case <-written:
+	case <-time.After(30 * time.Second):
+		t.Fatal("a line of the log waits for its reader")
+	}
+
+	lines := bufio.NewScanner(reader)
+	for lines.Scan() {
+		if strings.Contains(lines.Text(), "dropped log lines") && strings.Contains(lines.Text(), "file=/dev/stdout") {
+			break
+		}
+	}
+	if lines.Err() != nil {
+		t.Fatal(lines.Err())
+	}
+
+	log.Info("the last one")
+	go files.Close()
+	for lines.Scan() {
+		if strings.Contains(lines.Text(), "the last one") {
+			return
+		}
+	}
+	t.Error("what was logged before the end is missing")
+}
+
+// The process ends although nobody reads its log.
+func TestEndWithoutReader(t *testing.T) {
+	reader, writer, err := os.Pipe()
+	if err != nil {
+		t.Fatal(err)
+	}
+	log, files := processLog(writer, false, new(slog.LevelVar))
+	for range 10_000 {
+		log.Info(strings.Repeat("x", 1000))
+	}
+	closed := make(chan struct{})
+	go func() { files.Close(); close(closed) }()
+	select {
+	case <-closed:
+	case <-time.After(30 * time.Second):
+		t.Error("the end waits for the log's reader")
+	}
+	_, _ = reader.Close(), writer.Close()
+}

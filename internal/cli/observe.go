@@ -1,0 +1,96 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"unicode"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
+)
+
+// adminPort is the port of a waypoint's admin endpoints.
+const adminPort = replicas.AdminPort
+
+// observeHelp explains how top and tap select a waypoint.
+const observeHelp = `With -n or GATEWAY, the command uses kubectl to connect to all of the waypoint's
+pods, and follows them as they start and stop. GATEWAY defaults to the namespace's
+only waypoint, or to "waypoint". You need permission to list pods and to create
+pods/portforward. Otherwise, the command reads the single admin port at --admin.`
+
+// observeFlags select the waypoint that top, tap and dashboard show.
+type observeFlags struct {
+	namespace, admin string
+	cluster          clusterFlags
+}
+
+func (f *observeFlags) register(c *cobra.Command) {
+	c.Flags().StringVarP(&f.namespace, "namespace", "n", "default", "namespace of the waypoint")
+	f.cluster.register(c)
+}
+
+func (f *observeFlags) registerWithAdmin(c *cobra.Command) {
+	f.register(c)
+	c.Flags().StringVar(&f.admin, "admin", "http://localhost:15000", "address of a single waypoint's admin port")
+}
+
+// adminURL returns the base URL of the admin port to read, or "" if the command
+// line selects a waypoint in a cluster.
+func (f *observeFlags) adminURL(c *cobra.Command, args []string) (string, error) {
+	selectors := []string{"namespace", "context", "kubeconfig", "kubectl"}
+	if len(args) > 0 || slices.ContainsFunc(selectors, c.Flags().Changed) {
+		if c.Flags().Changed("admin") {
+			return "", usageError{errors.New("--admin cannot be combined with GATEWAY, --namespace or kubectl flags")}
+		}
+		return "", nil
+	}
+	base, err := baseURL(f.admin, adminPort)
+	if err != nil {
+		return "", usageError{fmt.Errorf("--admin: %w", err)}
+	}
+	return base, nil
+}
+
+// follow connects to the waypoint's replicas, calls use, and disconnects.
+func (f *observeFlags) follow(c *cobra.Command, args []string, use func(context.Context, *replicas.Set) error) error {
+	// A closed terminal or pipe would otherwise kill this process before it has
+	// stopped its kubectl processes.
+	ctx, stop := signal.NotifyContext(c.Context(), syscall.SIGHUP)
+	defer stop()
+	brokenPipe := make(chan os.Signal, 1)
+	signal.Notify(brokenPipe, syscall.SIGPIPE)
+	defer signal.Stop(brokenPipe)
+
+	set, err := replicas.Follow(ctx, f.cluster.command(), f.namespace, strings.Join(args, ""))
+	if err == nil {
+		defer set.Close()
+		err = use(ctx, set)
+	}
+	if ctx.Err() != nil || errors.Is(err, syscall.EPIPE) {
+		return nil
+	}
+	return err
+}
+
+// unreachableAdmin returns the error for an admin port that does not respond.
+func unreachableAdmin(err error) error {
+	return fmt.Errorf("cannot reach the waypoint's admin port (use -n NAMESPACE for a waypoint in a cluster, or set "+
+		"the address with --admin): %w", err)
+}
+
+// printable replaces the characters of text that could control a terminal.
+func printable(text string) string {
+	return strings.Map(func(c rune) rune {
+		if unicode.IsPrint(c) {
+			return c
+		}
+		return '?'
+	}, text)
+}

@@ -1,0 +1,252 @@
+package cli
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/KimMachineGun/automemlimit/memlimit"
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/compressor/brotli"
+	"github.com/gowaypoint/gowaypoint/waypoint/identity"
+	"github.com/gowaypoint/gowaypoint/xdsclient"
+)
+
+func proxyCommand(extensions []extend.Extension) *cobra.Command {
+	return &cobra.Command{
+		Use:   "proxy waypoint [flags]",
+		Short: "Run the waypoint proxy (accepts pilot-agent's arguments and environment)",
+		Long: `Run the waypoint as the istio-proxy container of its pod. The proxy reads its
+identity from the environment variables in istiod's pod template.
+
+  --domain DOMAIN                 DNS domain of the node ID, such as shop.svc.cluster.local
+  --serviceCluster NAME           service name for telemetry (default istio-proxy)
+  --concurrency N                 number of threads; 0 uses ProxyConfig or the CPU limit
+  --meshConfig FILE               mesh configuration file (default ./etc/istio/config/mesh)
+  --log_output_level SCOPE:LEVEL  debug, info, warn, error, fatal or none (default default:info)
+  --log_as_json                   log one JSON object per line
+  --proxyLogLevel, --proxyComponentLogLevel, --outlierLogPath   same as for Envoy
+
+Unknown flags are logged and ignored.`,
+		// The bootstrap reads the flags itself: those it does not know are reported and skipped.
+		DisableFlagParsing: true,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if slices.Contains(args, "--help") || slices.Contains(args, "-h") {
+				return cmd.Help()
+			}
+			return proxy(cmd.Context(), args, extensions)
+		},
+	}
+}
+
+func proxy(ctx context.Context, args []string, extensions []extend.Extension) error {
+	flags, _, err := bootstrap.ParseFlags(args)
+	if err != nil {
+		return err
+	}
+	level := new(slog.LevelVar)
+	wanted, wrong := logLevel(flags.LogOutputLevel)
+	level.Set(wanted)
+	log, files := processLog(os.Stdout, flags.LogAsJSON, level)
+	defer files.Close()
+	for _, item := range wrong {
+		log.Warn("invalid --log_output_level: expected LEVEL or SCOPE:LEVEL, with a level of debug, info, warn, "+
+			"error, fatal or none", "item", item)
+	}
+	slog.SetDefault(log)
+	neverWaitForStderr()
+	signal.Ignore(syscall.SIGPIPE) // who reads the log may go away: then its lines are lost, and nothing else
+
+	b, err := bootstrap.Load(bootstrap.Options{Args: append([]string{"proxy"}, args...), Env: os.Environ(), Version: version})
+	if err != nil {
+		return err
+	}
+	b.Reports = append(b.Reports, leftOut(b)...)
+	logStart(log, b)
+	if b.Concurrency > 0 {
+		runtime.GOMAXPROCS(b.Concurrency)
+	}
+	memory := &containerMemory{ask: memlimit.FromCgroup, log: log}
+	memory.limit()
+	heapFloor()
+
+	store := identity.NewStore(identity.StoreOptions{Root: b.Root, Log: log, Debounce: b.FileDebounce})
+	defer store.Close()
+	if err := store.SetExtraAnchors(b.ExtraAnchors); err != nil {
+		return fmt.Errorf("ProxyConfig.caCertificatesPem: %w", err)
+	}
+	registry := waypoint.NewRegistry(b.Node, metrics.MeshOptions{Buckets: b.Stats.Buckets, Idle: b.Stats.EvictionInterval}, log)
+	b.Identity.Log, b.Identity.Node, b.Identity.CSR.Observe = log, b.Node, admin.CertificateRequests(registry.Agent)
+	source, err := identity.NewSource(b.Identity)
+	if err != nil {
+		return err
+	}
+	log.Info("workload certificate", "source", source.String())
+
+	server, err := waypoint.New(waypoint.Config{
+		Node: b.Node, XDS: xdsConfig(b), Identity: source, Secrets: store, Network: b.Node.GetMetadata().GetFields()["NETWORK"].GetStringValue(),
+		Registry: registry, LogReasons: b.LogReasons, QuietFailures: b.QuietFailures, Life: b.Life, MaxConnections: b.MaxConnections, Gateways: b.Gateways, Reach: reach(b),
+		// In the configuration, zero means "close immediately" instead of "default".
+		DrainTime: max(b.ProxyConfig.GetDrainDuration().AsDuration(), time.Nanosecond),
+		Drain:     waypoint.Drain{Grace: b.Drain.Termination, ExitOnZero: b.Drain.ExitOnZero, Minimum: b.Drain.Minimum},
+		Logger:    log, Files: files, Compression: brotli.Libraries(), Extensions: extensions, InsecureRegistries: b.InsecureRegistries,
+		WasmBlockedRanges: b.WasmBlockedRanges, WasmMaxBytes: b.WasmMaxBytes,
+	})
+	if err != nil {
+		return err
+	}
+	ctx, quit := context.WithCancel(ctx)
+	defer quit()
+	go memory.watch(ctx, server.SetMemoryLimit)
+	return serveWithAdmin(ctx, server, b, level, quit, log)
+}
+
+// reach is where names may lead that clients choose: neither to this node nor to what only this pod can reach, unless it is allowed.
+func reach(b *bootstrap.Bootstrap) cluster.Reach {
+	r := cluster.Reach{Own: slices.Clone(b.IPs), Allowed: b.AllowedNames}
+	if b.NodeIP.IsValid() {
+		r.Own = append(r.Own, b.NodeIP)
+	}
+	return r
+}
+
+// serveWithAdmin runs the server and its admin ports; these answer through the drain.
+func serveWithAdmin(ctx context.Context, server *waypoint.Server, b *bootstrap.Bootstrap, level *slog.LevelVar, quit func(), log *slog.Logger) error {
+	sources := adminSources(server, b.Reports, level, quit)
+	sources.Included = b.Stats.Asked
+	a := admin.New(sources, adminOptions(b, log))
+	adminCtx, stopAdmin := context.WithCancel(context.WithoutCancel(ctx))
+	defer stopAdmin()
+	failed := make(chan error, 1)
+	go func() { failed <- a.Run(adminCtx) }()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	go func() {
+		if err := <-failed; err != nil {
+			cancel(err)
+		}
+	}()
+	if err := server.Run(ctx); err != nil {
+		return err
+	}
+	if cause := context.Cause(ctx); cause != nil && !errors.Is(cause, context.Canceled) {
+		return cause
+	}
+	return nil
+}
+
+// leftOut names the settings that the bootstrap has read and that nothing here acts on.
+func leftOut(b *bootstrap.Bootstrap) []bootstrap.Report {
+	var out []bootstrap.Report
+	add := func(set bool, loud bool, field, value, why string) {
+		if set {
+			out = append(out, bootstrap.Report{Field: field, Value: value, Why: why, Loud: loud})
+		}
+	}
+	d := &b.Discovery
+	add(b.CompliancePolicy != "", true, "env COMPLIANCE_POLICY", b.CompliancePolicy,
+		"connections to istiod and its CA use Go's default TLS settings; mesh connections use the TLS settings from "+
+			"istiod")
+	add(d.SendTokenInPlaintext, true, "env XDS_AUTH_PLAINTEXT", "true", "the token is never sent without TLS")
+	return out
+}
+
+func logStart(log *slog.Logger, b *bootstrap.Bootstrap) {
+	log.Info("gowaypoint", "version", version, "go", runtime.Version())
+	log.Info("Proxy role", "type", "waypoint", "id", b.Node.GetId(), "ips", fmt.Sprint(b.IPs), "domain", b.Flags.Domain)
+	log.Info("Effective config", "config", b.ProxyConfig.String())
+	for _, r := range b.Reports {
+		l := slog.LevelInfo
+		if r.Loud {
+			l = slog.LevelWarn
+		}
+		log.Log(context.Background(), l, "unsupported setting", "setting", r.Field, "value", r.Value, "why", r.Why)
+	}
+}
+
+// Where Istio's agent looks for istiod's root certificate, relative to the root directory: first what people mount themselves.
+const (
+	mountedRoot = "etc/certs/root-cert.pem"
+	istiodRoot  = "var/run/secrets/istio/root-cert.pem"
+)
+
+func xdsConfig(b *bootstrap.Bootstrap) xdsclient.Config {
+	d := b.Discovery
+	c := xdsclient.Config{Target: d.Address, Plaintext: d.Plaintext, ServerName: d.ServerName, Metadata: map[string]string{},
+		Keepalive: d.KeepaliveInterval, KeepaliveTimeout: d.KeepaliveTimeout}
+	for k, v := range d.Headers {
+		c.Metadata[k] = v
+	}
+	if d.ClusterID != "" {
+		c.Metadata["clusterid"] = d.ClusterID
+	}
+	if d.TokenFile != "" {
+		c.Token = func() (string, error) {
+			t, err := os.ReadFile(under(b.Root, d.TokenFile))
+			if d.TokenOptional && errors.Is(err, fs.ErrNotExist) {
+				return "", xdsclient.ErrNoToken
+			}
+			return strings.TrimSpace(string(t)), err
+		}
+	}
+	if !d.Plaintext {
+		c.RootCAs = func() (*x509.CertPool, error) { return roots(b.Root, d.RootCA) }
+	}
+	return c
+}
+
+// roots reads istiod's root certificates anew for each connection: the file is a ConfigMap that may change.
+func roots(root, file string) (*x509.CertPool, error) {
+	if file == "SYSTEM" {
+		return x509.SystemCertPool()
+	}
+	if file == "" {
+		file = istiodRoot
+		if _, err := os.Stat(under(root, mountedRoot)); err == nil {
+			file = mountedRoot
+		}
+	}
+	pem, err := os.ReadFile(under(root, file))
+	if err != nil {
+		return nil, fmt.Errorf("cannot read istiod's root certificate: %w", err)
+	}
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(pem) {
+		return nil, fmt.Errorf("cannot read istiod's root certificate: %s contains no PEM certificate", file)
+	}
+	return pool, nil
+}
+
+func under(root, file string) string {
+	if filepath.IsAbs(file) {
+		return file
+	}
+	return filepath.Join(root, file)
+}
+
+func address(host string, port int) string {
+	if port == 0 {
+		return ""
+	}
+	return net.JoinHostPort(host, strconv.Itoa(port))
+}

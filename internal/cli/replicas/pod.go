@@ -1,0 +1,171 @@
+package replicas
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+)
+
+// GatewayLabel is the label that names the Gateway of a waypoint's pods,
+// Deployment and Service.
+const GatewayLabel = "gateway.networking.k8s.io/gateway-name"
+
+// ProxyContainer is the name of the proxy's container in a waypoint pod.
+const ProxyContainer = "istio-proxy"
+
+// Pod holds the fields of a Kubernetes pod that describe its state.
+type Pod struct {
+	Metadata struct {
+		Name              string            `json:"name"`
+		UID               string            `json:"uid"`
+		Labels            map[string]string `json:"labels"`
+		Annotations       map[string]string `json:"annotations"`
+		DeletionTimestamp string            `json:"deletionTimestamp"`
+	} `json:"metadata"`
+	Spec struct {
+		Containers []struct {
+			Name  string `json:"name"`
+			Image string `json:"image"`
+		} `json:"containers"`
+	} `json:"spec"`
+	Status struct {
+		Phase          string            `json:"phase"`
+		Conditions     []podCondition    `json:"conditions"`
+		InitContainers []containerStatus `json:"initContainerStatuses"`
+		Containers     []containerStatus `json:"containerStatuses"`
+	} `json:"status"`
+}
+
+type podCondition struct {
+	Type    string `json:"type"`
+	Status  string `json:"status"`
+	Reason  string `json:"reason"`
+	Message string `json:"message"`
+}
+
+type containerStatus struct {
+	Name      string         `json:"name"`
+	Restarts  int            `json:"restartCount"`
+	State     containerState `json:"state"`
+	LastState containerState `json:"lastState"`
+}
+
+type containerState struct {
+	Running *struct{} `json:"running"`
+	Waiting *struct {
+		Reason  string `json:"reason"`
+		Message string `json:"message"`
+	} `json:"waiting"`
+	Terminated *struct {
+		Reason   string `json:"reason"`
+		ExitCode int    `json:"exitCode"`
+	} `json:"terminated"`
+}
+
+// List returns the pods of a Gateway, omitting those that will not run again.
+func List(ctx context.Context, k kubectl.Command, namespace, gateway string) ([]Pod, error) {
+	return list(ctx, k, namespace, GatewayLabel+"="+gateway)
+}
+
+func list(ctx context.Context, k kubectl.Command, namespace, selector string) ([]Pod, error) {
+	var pods struct {
+		Items []Pod `json:"items"`
+	}
+	err := k.Get(ctx, &pods, "pods", "-n", namespace, "-l", selector)
+	return slices.DeleteFunc(pods.Items, func(p Pod) bool { return p.Finished() }), err
+}
+
+// Name returns the pod's name.
+func (p *Pod) Name() string { return p.Metadata.Name }
+
+// Image returns the image of the proxy's container.
+func (p *Pod) Image() string {
+	image := ""
+	for i, c := range p.Spec.Containers {
+		if i == 0 || c.Name == ProxyContainer {
+			image = c.Image
+		}
+	}
+	return image
+}
+
+func (p *Pod) proxy() (status containerStatus) {
+	for i, c := range p.Status.Containers {
+		if i == 0 || c.Name == ProxyContainer {
+			status = c
+		}
+	}
+	return status
+}
+
+// Running reports whether the proxy's process is running.
+func (p *Pod) Running() bool { return p.proxy().State.Running != nil }
+
+// Terminating reports whether the pod has been deleted.
+func (p *Pod) Terminating() bool { return p.Metadata.DeletionTimestamp != "" }
+
+// Finished reports whether the pod has stopped for good, as an evicted pod has.
+func (p *Pod) Finished() bool {
+	return p.Status.Phase == "Succeeded" || p.Status.Phase == "Failed" || p.Terminating() && !p.Running()
+}
+
+// Ready reports whether the pod receives new connections.
+func (p *Pod) Ready() bool {
+	return !p.Terminating() && slices.ContainsFunc(p.Status.Conditions, func(c podCondition) bool {
+		return c.Type == "Ready" && c.Status == "True"
+	})
+}
+
+// An Obstacle is the reason why a pod is not ready.
+type Obstacle struct {
+	// Reason is the Kubernetes reason, such as ImagePullBackOff.
+	Reason, Message string
+	// Failing is false for the stages of a normal start.
+	Failing bool
+}
+
+func (o Obstacle) String() string { return strings.TrimSuffix(o.Reason+": "+o.Message, ": ") }
+
+// Obstacle returns the reason why a pod that is not ready is in that state.
+func (p *Pod) Obstacle() Obstacle {
+	for _, c := range p.Status.Conditions {
+		if c.Type == "PodScheduled" && c.Status == "False" {
+			return Obstacle{c.Reason, c.Message, true}
+		}
+	}
+	for _, c := range slices.Concat(p.Status.InitContainers, p.Status.Containers) {
+		waiting, exit := c.State.Waiting, c.State.Terminated
+		switch {
+		case exit != nil && exit.ExitCode != 0:
+			return Obstacle{exit.Reason, fmt.Sprintf("container %s exited with code %d", c.Name, exit.ExitCode), true}
+		case waiting == nil, waiting.Reason == "ContainerCreating", waiting.Reason == "PodInitializing":
+		case c.LastState.Terminated != nil && waiting.Reason == "CrashLoopBackOff":
+			last := c.LastState.Terminated
+			message := fmt.Sprintf("container %s exited with code %d (%s)", c.Name, last.ExitCode, last.Reason)
+			return Obstacle{waiting.Reason, message, true}
+		default:
+			return Obstacle{waiting.Reason, waiting.Message, true}
+		}
+	}
+	if p.Running() {
+		return Obstacle{Reason: "Running", Message: "the readiness probe has not succeeded"}
+	}
+	return Obstacle{Reason: "ContainerCreating"}
+}
+
+// Hint returns advice for a pod in namespace that is not ready.
+func (p *Pod) Hint(namespace string) string {
+	reason := p.Obstacle().Reason
+	switch {
+	case strings.Contains(reason, "Image"):
+		return fmt.Sprintf("Check that image %s exists and that the nodes can pull it.", p.Image())
+	case p.Running():
+		return fmt.Sprintf("Check its log: kubectl logs -n %s %s", namespace, p.Name())
+	case reason == "CrashLoopBackOff":
+		return fmt.Sprintf("Check its log: kubectl logs -n %s %s --previous", namespace, p.Name())
+	}
+	return fmt.Sprintf("Check its events: kubectl describe pod -n %s %s", namespace, p.Name())
+}

@@ -1,0 +1,324 @@
+package replicas
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+)
+
+const (
+	// A new pod opens its admin port within moments and receives traffic soon
+	// after, so the first retries are quick.
+	minRetry, maxRetry = 100 * time.Millisecond, 5 * time.Second
+	// drainInterval is how often a terminating pod is sampled. Requests that it
+	// completes after its last sample are not counted.
+	drainInterval = 200 * time.Millisecond
+)
+
+// A Set is the changing set of a waypoint's pods. Its methods may be called
+// concurrently.
+type Set struct {
+	kubectl            kubectl.Command
+	namespace, gateway string
+	cancel             context.CancelFunc
+	workers            sync.WaitGroup
+
+	mu       sync.Mutex
+	replicas map[string]*replica // by pod UID and restart count
+	listErr  error
+	totals   *totals
+	changed  chan struct{} // closed and replaced when a replica changes
+}
+
+// A replica is one run of a pod's proxy container.
+type replica struct {
+	name     string
+	sampling sync.Mutex // keeps samples in order
+
+	// The remaining fields are guarded by Set.mu.
+	stop        context.CancelFunc // nil until the container runs
+	tunnel      *kubectl.Tunnel    // nil while disconnected
+	err         error              // why the replica is disconnected, if known
+	terminating bool
+	removed     bool       // the pod is gone, or its container has restarted
+	last        *admin.Top // the baseline for the next sample; nil if there is none
+}
+
+// Follow connects to the pods of a Gateway and tracks them until Close is
+// called. If gateway is empty, it selects the namespace's only waypoint, or the
+// one named "waypoint". It fails if it cannot connect to any pod.
+func Follow(ctx context.Context, k kubectl.Command, namespace, gateway string) (*Set, error) {
+	gateway, pods, err := discover(ctx, k, namespace, gateway)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	s := &Set{
+		kubectl: k, namespace: namespace, gateway: gateway, cancel: cancel,
+		replicas: map[string]*replica{}, totals: newTotals(), changed: make(chan struct{}),
+	}
+	s.update(ctx, pods)
+	s.workers.Go(func() { s.track(ctx, pods) })
+	if err := s.awaitFirstAttempts(ctx); err != nil {
+		s.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+// discover returns the name and the pods of the Gateway to follow.
+func discover(ctx context.Context, k kubectl.Command, namespace, gateway string) (string, []Pod, error) {
+	pods, err := list(ctx, k, namespace, GatewayLabel)
+	if err != nil {
+		return "", nil, err
+	}
+	byGateway := map[string][]Pod{}
+	var waypoints []string
+	for _, p := range pods {
+		name := p.Metadata.Labels[GatewayLabel]
+		byGateway[name] = append(byGateway[name], p)
+		if p.Metadata.Labels["gateway.istio.io/managed"] == "istio.io-mesh-controller" {
+			waypoints = append(waypoints, name)
+		}
+	}
+	slices.Sort(waypoints)
+	waypoints = slices.Compact(waypoints)
+	gateway = cmp.Or(gateway, DefaultGateway(waypoints))
+	if len(byGateway[gateway]) == 0 {
+		hint := "check the namespace (-n)"
+		if len(waypoints) > 0 {
+			hint = "waypoints with pods: " + strings.Join(waypoints, ", ")
+		}
+		return "", nil, fmt.Errorf("found no pods of waypoint %s in namespace %s; %s", gateway, namespace, hint)
+	}
+	return gateway, byGateway[gateway], nil
+}
+
+// DefaultGateway returns the waypoint to use when the user names none.
+func DefaultGateway(waypoints []string) string {
+	if len(waypoints) == 1 {
+		return waypoints[0]
+	}
+	return "waypoint"
+}
+
+// awaitFirstAttempts waits until each replica has connected or failed.
+func (s *Set) awaitFirstAttempts(ctx context.Context) error {
+	for {
+		s.mu.Lock()
+		pending, connected, changed := false, false, s.changed
+		var errs []error
+		for _, r := range s.sorted() {
+			pending = pending || r.tunnel == nil && r.err == nil
+			connected = connected || r.tunnel != nil
+			errs = append(errs, fmt.Errorf("pod %s: %w", r.name, r.err))
+		}
+		if !pending {
+			s.totals.started = true
+		}
+		s.mu.Unlock()
+		if !pending && connected {
+			return nil
+		}
+		if !pending {
+			if i := slices.IndexFunc(errs, kubectl.IsForbidden); i >= 0 {
+				return errors.Unwrap(errs[i]) // It is the same for every pod.
+			}
+			return fmt.Errorf("cannot connect to any pod of waypoint %s:\n%w", s.Name(), errors.Join(errs...))
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-changed:
+		}
+	}
+}
+
+// Name returns the waypoint's name as GATEWAY.NAMESPACE.
+func (s *Set) Name() string { return s.gateway + "." + s.namespace }
+
+// Close stops all kubectl processes and waits for them to exit.
+func (s *Set) Close() {
+	s.cancel()
+	s.workers.Wait()
+}
+
+// update connects to new pods and disconnects from those that are gone.
+func (s *Set) update(ctx context.Context, pods []Pod) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	current := map[string]*replica{}
+	for i := range pods {
+		p := &pods[i]
+		id := fmt.Sprint(p.Name(), "/", p.Metadata.UID, "/", p.proxy().Restarts)
+		r := cmp.Or(s.replicas[id], &replica{name: p.Name(), last: &admin.Top{}})
+		current[id], r.terminating = r, p.Terminating()
+		switch {
+		case r.stop != nil:
+		case p.Running():
+			running, stop := context.WithCancel(ctx)
+			r.stop, r.err = stop, nil
+			s.workers.Go(func() { s.maintain(running, r) })
+		default:
+			r.err = errors.New(p.Obstacle().String())
+		}
+	}
+	for id, r := range s.replicas {
+		if current[id] == nil && r.stop != nil {
+			r.removed = true
+			r.stop()
+		}
+	}
+	s.replicas = current
+	s.notify()
+}
+
+// maintain keeps a replica connected until ctx is canceled.
+func (s *Set) maintain(ctx context.Context, r *replica) {
+	for delay := minRetry; ; delay = min(delay*3/2, maxRetry) {
+		began := time.Now()
+		err := s.connect(ctx, r)
+		s.mu.Lock()
+		// Without a new baseline, all requests of the outage would be counted
+		// in one interval. A pod that is only just starting keeps its zero one.
+		if r.tunnel != nil || !s.totals.started || delay == maxRetry {
+			r.last = nil
+		}
+		r.tunnel, r.err = nil, err
+		s.notify()
+		s.mu.Unlock()
+		if time.Since(began) > maxRetry {
+			delay = minRetry
+		}
+		if !sleep(ctx, delay) {
+			return
+		}
+	}
+}
+
+// connect forwards a replica's admin port until the tunnel fails.
+func (s *Set) connect(ctx context.Context, r *replica) error {
+	tunnel, err := s.kubectl.Forward(ctx, s.namespace, "pod/"+r.name, AdminPort)
+	if err != nil {
+		return err
+	}
+	defer tunnel.Close()
+	// The first sample also makes the proxy start counting requests by route.
+	if err := s.sample(ctx, r, tunnel); IsNotFound(err) {
+		return errors.New("it does not run gowaypoint")
+	} else if err != nil {
+		return err
+	}
+	s.mu.Lock()
+	r.tunnel, r.err = tunnel, nil
+	s.notify()
+	s.mu.Unlock()
+	for {
+		select {
+		case <-tunnel.Done():
+			return errors.New("the connection was lost")
+		case <-time.After(drainInterval):
+		}
+		s.mu.Lock()
+		terminating := r.terminating
+		s.mu.Unlock()
+		if terminating {
+			if err := s.sample(ctx, r, tunnel); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// notify wakes those who wait for a change. s.mu must be held.
+func (s *Set) notify() {
+	close(s.changed)
+	s.changed = make(chan struct{})
+}
+
+// sorted returns the replicas by name. s.mu must be held.
+func (s *Set) sorted() []*replica {
+	return slices.SortedFunc(maps.Values(s.replicas), func(a, b *replica) int { return cmp.Compare(a.name, b.name) })
+}
+
+// coverage describes which replicas a result includes. The results map has a
+// nil error for each included replica. s.mu must be held.
+func (s *Set) coverage(results map[*replica]error) *admin.Coverage {
+	c := &admin.Coverage{}
+	for _, r := range s.sorted() {
+		err, tried := results[r]
+		switch {
+		case tried && err == nil:
+			c.Covered++
+		case r.terminating:
+			continue // It has exited, and the API does not show that yet.
+		default:
+			reason := cmp.Or(r.err, err, errors.New("connecting"))
+			c.Missing = append(c.Missing, admin.MissingReplica{Pod: r.name, Reason: reason.Error()})
+		}
+		c.Total++
+	}
+	if s.listErr != nil {
+		c.Error = "cannot check for new pods: " + s.listErr.Error()
+	}
+	return c
+}
+
+// each calls f concurrently for every connected replica and returns its errors.
+func (s *Set) each(f func(*replica, *kubectl.Tunnel) error) map[*replica]error {
+	results := map[*replica]error{}
+	var calls sync.WaitGroup
+	s.mu.Lock()
+	for _, r := range s.replicas {
+		if tunnel := r.tunnel; tunnel != nil {
+			calls.Go(func() {
+				err := f(r, tunnel)
+				s.mu.Lock()
+				defer s.mu.Unlock()
+				results[r] = err
+			})
+		}
+	}
+	s.mu.Unlock()
+	calls.Wait()
+	return results
+}
+
+// Get requests an admin endpoint from every replica and returns the response
+// bodies by pod name. It fails only if no replica responds successfully.
+func (s *Set) Get(ctx context.Context, path string) (map[string][]byte, error) {
+	var mu sync.Mutex
+	bodies := map[string][]byte{}
+	results := s.each(func(r *replica, tunnel *kubectl.Tunnel) error {
+		body, err := Fetch(ctx, "http://"+tunnel.Address+path)
+		if err == nil {
+			mu.Lock()
+			defer mu.Unlock()
+			bodies[r.name] = body
+		}
+		return err
+	})
+	if len(bodies) > 0 {
+		return bodies, nil
+	}
+	return nil, cmp.Or(append(slices.Collect(maps.Values(results)), errors.New("no replica is connected"))...)
+}
+
+// sleep waits for d and reports whether ctx is still active.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(d):
+		return true
+	}
+}

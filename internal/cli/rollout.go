@@ -1,0 +1,214 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
+	"github.com/gowaypoint/gowaypoint/internal/cli/rollout"
+)
+
+// rolloutFlags are those of apply, canary and delete.
+type rolloutFlags struct {
+	namespace string
+	cluster   clusterFlags
+	yes       bool
+	force     bool
+	timeout   time.Duration
+}
+
+func (f *rolloutFlags) add(c *cobra.Command) *cobra.Command {
+	c.Flags().StringVarP(&f.namespace, "namespace", "n", "default", "namespace of the waypoint")
+	f.cluster.register(c)
+	return c
+}
+
+func (f *rolloutFlags) addYes(c *cobra.Command) *cobra.Command {
+	c.Flags().BoolVar(&f.yes, "yes", false, "run the kubectl commands instead of printing them")
+	c.Flags().BoolVar(&f.force, "force", false, "continue even if the change leaves policies unenforced")
+	c.Flags().DurationVar(&f.timeout, "timeout", rollout.DefaultTimeout, "how long to wait for a waypoint's pods to "+
+		"become ready")
+	return f.add(c)
+}
+
+// do prints the steps, or does them. It does neither if they would leave a policy without anybody who enforces it, unless told to go on.
+func (f *rolloutFlags) do(c *cobra.Command, found *rollout.Found, steps []rollout.Step, notes ...string) error {
+	out, k := c.OutOrStdout(), f.cluster.command()
+	lost, err := found.Lost(steps)
+	for _, l := range lost {
+		fmt.Fprintln(out, "# this change would stop enforcing", l)
+	}
+	switch {
+	case f.force:
+	case err != nil:
+		return usageError{fmt.Errorf("%w\nNothing was changed. Use --force to continue anyway", err)}
+	case len(lost) > 0:
+		return usageError{errors.New("this change would allow requests that are denied today. Nothing was changed. " +
+			"Use --force to continue anyway")}
+	}
+	for _, n := range notes {
+		fmt.Fprintln(out, "#", n)
+	}
+	if len(steps) == 0 {
+		fmt.Fprintln(out, "Nothing to change.")
+		return nil
+	}
+	if !f.yes {
+		for i := range steps {
+			fmt.Fprintln(out, steps[i].Line(k))
+		}
+		fmt.Fprintln(c.ErrOrStderr(), "\nNothing was changed. Add --yes to run these commands.")
+		return nil
+	}
+	return rollout.Run(c.Context(), k, steps, out, c.ErrOrStderr())
+}
+
+func (f *rolloutFlags) find(ctx context.Context) (*rollout.Found, error) {
+	if f.timeout <= 0 {
+		return nil, usageError{fmt.Errorf("invalid --timeout %v: must be positive", f.timeout)}
+	}
+	found, err := rollout.Find(ctx, f.cluster.command(), f.namespace)
+	if err == nil {
+		found.Timeout = f.timeout
+	}
+	return found, err
+}
+
+func applyCommand() *cobra.Command {
+	f, o, canary := &rolloutFlags{}, rollout.Options{}, ""
+	c := &cobra.Command{
+		Use:   "apply --service-account NAME --image IMAGE",
+		Short: "Deploy a waypoint for the workloads of one service account",
+		Long: `Create a waypoint Gateway for one service account and label the account's
+Services to use it. By default, the command only prints the kubectl commands.
+Add --yes to run them. You need kubectl and admin access to the namespace.
+
+The command moves traffic only after the waypoint's pods are ready and run the
+requested image. If they do not start, it prints the reason and changes no label.
+
+If the change would leave a policy unenforced, the command lists those policies
+and stops, unless you pass --force.`,
+		Example: `  waypoint apply --service-account cart -n shop --image registry.example/gowaypoint/waypoint:0.1.0
+  waypoint apply --service-account cart -n shop --image registry.example/gowaypoint/waypoint:0.1.0 --yes
+  waypoint status cart-waypoint -n shop`,
+		Args: cobra.NoArgs,
+		RunE: func(c *cobra.Command, _ []string) error {
+			if o.Account == "" {
+				return usageError{errors.New("--service-account is required: it selects the pods that will use the " +
+					"waypoint")}
+			}
+			if !c.Flags().Changed("image") {
+				return usageError{errors.New("--image is required: specify a gowaypoint image that the cluster can " +
+					"pull (\"make image\" builds one), or --image= for Istio's default Envoy image")}
+			}
+			var err error
+			if o.Percent, err = percent(canary); err != nil {
+				return usageError{err}
+			}
+			found, err := f.find(c.Context())
+			if err != nil {
+				return err
+			}
+			steps, notes, err := rollout.Apply(found, o)
+			if err != nil {
+				return usageError{err}
+			}
+			return f.do(c, found, steps, notes...)
+		},
+	}
+	c.Flags().StringVar(&o.Account, "service-account", "", "service account whose pods will use the waypoint (required)")
+	c.Flags().StringVar(&o.Waypoint, "name", "", "name of the Gateway (default: SERVICE-ACCOUNT-waypoint)")
+	c.Flags().StringVar(&o.Image, "image", "", "container image for the waypoint (required; an empty value selects "+
+		"Istio's Envoy image)")
+	c.Flags().StringVar(&o.Revision, "revision", "", "istiod revision that deploys the waypoint (default: that of "+
+		"the Services' current waypoint)")
+	c.Flags().StringVar(&canary, "canary", "100%", "percentage of connections to send to the new waypoint; the rest "+
+		"use the Services' current waypoint")
+	c.Flags().StringVar(&o.For, "for", "service", "traffic that the waypoint handles: service, workload (sent to pod "+
+		"IPs) or all")
+	complete.Values(c, "for", "service", "workload", "all")
+	return f.addYes(c)
+}
+
+func canaryCommand() *cobra.Command {
+	f, o := &rolloutFlags{}, rollout.Options{}
+	c := &cobra.Command{
+		Use:   "canary PERCENT --service-account NAME",
+		Short: "Shift a percentage of a service account's traffic to its waypoint",
+		Long: `Set the percentage of connections sent to the waypoint created by "waypoint
+apply". The remaining connections use the Services' previous waypoint. Use 100%
+to complete the rollout, or 0% to roll back at any stage. Percentages in between
+require Istio 1.32; earlier versions ignore the canary label. Traffic moves only to
+a waypoint with ready pods.
+
+By default, the command only prints the kubectl commands. Add --yes to run them.
+If the change would leave a policy unenforced, the command lists those policies
+and stops, unless you pass --force.`,
+		Example: `  waypoint apply --service-account cart -n shop --image registry.example/gowaypoint/waypoint:0.1.0 --canary 10% --yes
+  waypoint canary 50% --service-account cart -n shop --yes`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) (err error) {
+			if o.Percent, err = percent(args[0]); err != nil {
+				return usageError{err}
+			}
+			if o.Account == "" {
+				return usageError{errors.New("--service-account is required: it selects the traffic to shift")}
+			}
+			found, err := f.find(c.Context())
+			if err != nil {
+				return err
+			}
+			steps, notes, err := rollout.Canary(found, o)
+			if err != nil {
+				return usageError{err}
+			}
+			return f.do(c, found, steps, notes...)
+		},
+	}
+	c.Flags().StringVar(&o.Account, "service-account", "", "service account whose traffic is shifted (required)")
+	c.Flags().StringVar(&o.Waypoint, "name", "", "name of the Gateway (default: SERVICE-ACCOUNT-waypoint)")
+	return f.addYes(c)
+}
+
+// percent reads 10 and 10%.
+func percent(s string) (int, error) {
+	n, err := strconv.Atoi(strings.TrimSuffix(s, "%"))
+	if err != nil || n < 0 || n > 100 {
+		return 0, fmt.Errorf("invalid percentage %q: must be between 0%% and 100%%", s)
+	}
+	return n, nil
+}
+
+func deleteCommand() *cobra.Command {
+	f := &rolloutFlags{}
+	return f.addYes(&cobra.Command{
+		Use:   "delete GATEWAY",
+		Short: "Delete a waypoint and remove the labels that refer to it",
+		Long: `Remove every label that refers to the waypoint, wait for istiod to apply the
+change, and then delete the Gateway. Services that used another waypoint before
+"waypoint apply" return to it.
+
+By default, the command only prints the kubectl commands. Add --yes to run them.
+If the change would leave a policy unenforced, the command lists those policies
+and stops, unless you pass --force.`,
+		Example: "  waypoint delete cart-waypoint -n shop --yes",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(c *cobra.Command, args []string) error {
+			found, err := f.find(c.Context())
+			if err != nil {
+				return err
+			}
+			steps, notes, err := rollout.Delete(c.Context(), f.cluster.command(), found, args[0])
+			if err != nil {
+				return usageError{err}
+			}
+			return f.do(c, found, steps, notes...)
+		},
+	})
+}

@@ -1,0 +1,249 @@
+package rollout
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
+)
+
+// DefaultTimeout is how long a command waits for a waypoint's pods. It allows
+// for pulling the image on a new node.
+const DefaultTimeout = 2 * time.Minute
+
+// failureGrace is how long a pod may fail before the wait is abandoned. The
+// kubelet retries a pull or a start after 10 seconds, so one transient failure
+// does not stop a rollout.
+const failureGrace = 15 * time.Second
+
+// deployment holds the fields of a Deployment that describe its rollout.
+type deployment struct {
+	Metadata struct {
+		Name       string `json:"name"`
+		Generation int    `json:"generation"`
+	} `json:"metadata"`
+	Spec struct {
+		Replicas int          `json:"replicas"`
+		Template replicas.Pod `json:"template"`
+	} `json:"spec"`
+	Status struct {
+		ObservedGeneration int         `json:"observedGeneration"`
+		Replicas           int         `json:"replicas"`
+		Updated            int         `json:"updatedReplicas"`
+		Available          int         `json:"availableReplicas"`
+		Conditions         []condition `json:"conditions"`
+	} `json:"status"`
+}
+
+// rolledOut reports whether all pods are up to date and available, as kubectl
+// rollout status does.
+func (d *deployment) rolledOut() bool {
+	s := &d.Status
+	return s.ObservedGeneration >= d.Metadata.Generation && s.Updated >= d.Spec.Replicas &&
+		s.Replicas == s.Updated && s.Available >= s.Updated
+}
+
+// uses reports whether the pod template has the image. An empty image stands
+// for Istio's default, which applies when the template has no image annotation.
+func (d *deployment) uses(image string) bool {
+	if image == "" {
+		return d.Spec.Template.Metadata.Annotations[proxyImage] == ""
+	}
+	return d.Spec.Template.Image() == image
+}
+
+// creationError returns why pods cannot be created, such as an exceeded quota.
+func (d *deployment) creationError() string {
+	for _, c := range d.Status.Conditions {
+		if c.Type == "ReplicaFailure" && c.Status == "True" {
+			return c.Reason + ": " + c.Message
+		}
+	}
+	return ""
+}
+
+// workload is the Deployment and the pods of a waypoint.
+type workload struct {
+	deployment *deployment // nil if there is none
+	pods       []replicas.Pod
+}
+
+func readWorkload(ctx context.Context, k kubectl.Command, p place) (*workload, error) {
+	var all list
+	if err := k.Get(ctx, &all, "deployments,pods", "-n", p.namespace, "-l", gatewayName+"="+p.name); err != nil {
+		return nil, err
+	}
+	return newWorkload(all.Items)
+}
+
+func newWorkload(objects []object) (*workload, error) {
+	w := &workload{}
+	for i := range objects {
+		var target any
+		if objects[i].Kind == "Deployment" {
+			w.deployment = &deployment{}
+			target = w.deployment
+		} else {
+			w.pods = append(w.pods, replicas.Pod{})
+			target = &w.pods[len(w.pods)-1]
+		}
+		if err := json.Unmarshal(objects[i].raw, target); err != nil {
+			return nil, err
+		}
+	}
+	w.pods = slices.DeleteFunc(w.pods, func(p replicas.Pod) bool { return p.Finished() })
+	return w, nil
+}
+
+func (w *workload) readyPods() (n int) {
+	for i := range w.pods {
+		if w.pods[i].Ready() {
+			n++
+		}
+	}
+	return n
+}
+
+// readiness is the condition that a waypoint must meet before it gets traffic.
+// A Programmed Gateway is not enough: istiod sets that condition even if no pod
+// can start.
+type readiness struct {
+	waypoint place
+	// image is the image that all pods must run; nil accepts any.
+	image *string
+	// fallback marks a waypoint that traffic returns to. One ready pod is enough,
+	// so that an unfinished rollout there does not block a rollback.
+	fallback bool
+	timeout  time.Duration
+}
+
+// awaitImage returns a step that waits until all pods of a waypoint are ready
+// and run the image.
+func (f *Found) awaitImage(p place, image *string) Step {
+	timeout := cmp.Or(f.Timeout, DefaultTimeout)
+	return Step{
+		Args:  []string{"rollout", "status", "-n", p.namespace, "deployment/" + p.name, "--timeout=" + timeout.String()},
+		ready: &readiness{waypoint: p, image: image, timeout: timeout},
+	}
+}
+
+// awaitFallback returns a step that waits until a waypoint has a ready pod.
+func (f *Found) awaitFallback(p place) Step {
+	timeout := cmp.Or(f.Timeout, DefaultTimeout)
+	return Step{
+		Args: []string{
+			"wait", "-n", p.namespace, "--for=jsonpath={.status.readyReplicas}", "deployment/" + p.name,
+			"--timeout=" + timeout.String(),
+		},
+		ready: &readiness{waypoint: p, fallback: true, timeout: timeout},
+	}
+}
+
+// prelude returns the kubectl calls that must precede kubectl rollout status in
+// a script. Without them, it could report on the previous image.
+func (r *readiness) prelude() (calls [][]string) {
+	wait := func(condition string) {
+		calls = append(calls, []string{
+			"wait", "-n", r.waypoint.namespace, "--for=" + condition, "deployment/" + r.waypoint.name,
+			"--timeout=" + r.timeout.String(),
+		})
+	}
+	if r.image != nil {
+		wait("create")
+		if *r.image != "" {
+			wait(`jsonpath={.spec.template.spec.containers[?(@.name=="istio-proxy")].image}=` + *r.image)
+		}
+	}
+	return calls
+}
+
+// progress is the state of a waypoint that is being waited for.
+type progress struct {
+	done, failing bool
+	text, hint    string
+}
+
+// check compares a waypoint's workload with the condition.
+func (r *readiness) check(w *workload) progress {
+	d, ready := w.deployment, w.readyPods()
+	switch {
+	case ready > 0 && (r.fallback || d == nil && r.image == nil):
+		return progress{done: true, text: fmt.Sprintf("ready pods: %d", ready)}
+	case d == nil && len(w.pods) == 0:
+		return progress{
+			text: "it has no Deployment yet", hint: "Check istiod's log and the Gateway's istio.io/rev label.",
+		}
+	case d == nil:
+	case r.image != nil && !d.uses(*r.image):
+		return progress{
+			text: "its Deployment still has image " + d.Spec.Template.Image(),
+			hint: "Check istiod's log, and that nothing else sets the Deployment's image.",
+		}
+	case d.Spec.Replicas == 0:
+		return progress{text: "its Deployment is scaled to 0 replicas", hint: "Scale it up.", failing: true}
+	case d.rolledOut() && ready > 0:
+		return progress{done: true, text: fmt.Sprintf("ready pods: %d, image %s", ready, d.Spec.Template.Image())}
+	case d.creationError() != "":
+		return progress{text: "its pods cannot be created: " + d.creationError(), failing: true}
+	}
+	state := progress{text: "the rollout is in progress"}
+	for i := range w.pods {
+		p := &w.pods[i]
+		// A pod of an earlier, failed attempt is about to be replaced.
+		outdated := d != nil && p.Metadata.Annotations[proxyImage] != d.Spec.Template.Metadata.Annotations[proxyImage]
+		if p.Ready() || p.Terminating() || outdated || state.failing {
+			continue
+		}
+		obstacle := p.Obstacle()
+		state = progress{
+			failing: obstacle.Failing, text: "pod " + p.Name() + ": " + obstacle.String(),
+			hint: p.Hint(r.waypoint.namespace),
+		}
+	}
+	return state
+}
+
+// await polls the waypoint until it meets the condition, and reports each
+// change of its state to log.
+func (r *readiness) await(ctx context.Context, read func(context.Context) (*workload, error), log io.Writer) error {
+	start, healthyAt, last := time.Now(), time.Now(), ""
+	for {
+		w, err := read(ctx)
+		if r.fallback && kubectl.IsForbidden(err) { // It may be in another team's namespace.
+			fmt.Fprintf(log, "warning: cannot check the pods of waypoint %s: %v\n", r.waypoint, err)
+			return nil
+		} else if err != nil {
+			return err
+		}
+		state := r.check(w)
+		if state.done {
+			fmt.Fprintf(log, "waypoint %s is ready (%s)\n", r.waypoint, state.text)
+			return nil
+		}
+		if state.text != last {
+			fmt.Fprintf(log, "waiting for waypoint %s: %s\n", r.waypoint, state.text)
+		}
+		if last = state.text; !state.failing {
+			healthyAt = time.Now()
+		}
+		// A cluster autoscaler may need minutes to provide a node.
+		stuck := time.Since(healthyAt) >= failureGrace && !slices.ContainsFunc(w.pods, unscheduled)
+		if stuck || time.Since(start) >= r.timeout {
+			return fmt.Errorf("waypoint %s is not ready after %v: %s\n%s", r.waypoint,
+				time.Since(start).Round(time.Second), state.text, cmp.Or(state.hint, "Check the Deployment's events."))
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(time.Second):
+		}
+	}
+}
+
+func unscheduled(p replicas.Pod) bool { return p.Obstacle().Reason == "Unschedulable" }

@@ -1,0 +1,325 @@
+package rollout
+
+import (
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+)
+
+const shopObjects = `
+{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"shop","labels":{"istio.io/dataplane-mode":"ambient"NAMESPACE}}}
+{"kind":"Pod","apiVersion":"v1","metadata":{"name":"cart-6f-x","namespace":"shop","labels":{"app":"cart","all":"yes"},"ownerReferences":[{"apiVersion":"apps/v1","kind":"ReplicaSet","name":"cart-6f","controller":true}]},"spec":{"serviceAccountName":"cart","containers":[{"name":"a"}]}}
+{"kind":"Pod","apiVersion":"v1","metadata":{"name":"web-0","namespace":"shop","labels":{"app":"web","all":"yes"},"ownerReferences":[{"apiVersion":"apps/v1","kind":"StatefulSet","name":"web","controller":true}]},"spec":{"serviceAccountName":"web","containers":[{"name":"a"}]}}
+{"kind":"Service","apiVersion":"v1","metadata":{"name":"cart","namespace":"shop"},"spec":{"selector":{"app":"cart"},"ports":[{"name":"http","port":80}]}}
+{"kind":"Service","apiVersion":"v1","metadata":{"name":"web","namespace":"shop"},"spec":{"selector":{"app":"web"},"ports":[{"name":"http","port":80}]}}
+{"kind":"Service","apiVersion":"v1","metadata":{"name":"all","namespace":"shop"},"spec":{"selector":{"all":"yes"},"ports":[{"name":"http","port":80}]}}
+{"kind":"Service","apiVersion":"v1","metadata":{"name":"external","namespace":"shop"},"spec":{"ports":[{"name":"http","port":80}]}}
+{"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":"waypoint","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}
+{"kind":"AuthorizationPolicy","apiVersion":"security.istio.io/v1","metadata":{"name":"read","namespace":"shop"},"spec":{"targetRefs":[{"group":"","kind":"Service","name":"cart"}],"rules":[{"to":[{"operation":{"methods":["GET"]}}]}]}}
+`
+
+// owners are what the pods of shop are made by.
+var owners = map[string]string{
+	"ReplicaSet.v1.apps cart-6f": `{"kind":"ReplicaSet","apiVersion":"apps/v1","metadata":{"name":"cart-6f","namespace":"shop","ownerReferences":[{"apiVersion":"apps/v1","kind":"Deployment","name":"cart","controller":true}]},"spec":{"template":{"metadata":{}}}}`,
+	"Deployment.v1.apps cart":    `{"kind":"Deployment","apiVersion":"apps/v1","metadata":{"name":"cart","namespace":"shop"},"spec":{"template":{"metadata":{}}}}`,
+	"StatefulSet.v1.apps web":    `{"kind":"StatefulSet","apiVersion":"apps/v1","metadata":{"name":"web","namespace":"shop"},"spec":{"template":{"metadata":{}}}}`,
+}
+
+func fromOwners(all map[string]string) func(kind, name string) (*object, error) {
+	return func(kind, name string) (*object, error) {
+		text, ok := all[kind+" "+name]
+		if !ok {
+			return nil, fmt.Errorf("there is no %s %s", kind, name)
+		}
+		var o object
+		return &o, json.Unmarshal([]byte(text), &o)
+	}
+}
+
+// shop has a Service for the pods of cart, one for those of web, and one for both. They may all go through a waypoint of the namespace.
+func shop(t *testing.T, waypoint string, more ...string) *Found {
+	t.Helper()
+	label := ""
+	if waypoint != "" {
+		label = `,"istio.io/use-waypoint":"` + waypoint + `"`
+	}
+	return found(t, strings.Replace(shopObjects, "NAMESPACE", label, 1)+strings.Join(more, "\n"))
+}
+
+func found(t *testing.T, objects string) *Found {
+	t.Helper()
+	f := &Found{get: fromOwners(owners)}
+	for line := range strings.Lines(strings.TrimSpace(objects)) {
+		var o object
+		if err := json.Unmarshal([]byte(line), &o); err != nil {
+			t.Fatalf("%v in %s", err, line)
+		}
+		if o.Kind == "Namespace" {
+			f.Namespace = o
+		} else {
+			f.add([]object{o})
+		}
+	}
+	return f
+}
+
+// done is the namespace after steps.
+func done(t *testing.T, f *Found, steps []Step) *Found {
+	t.Helper()
+	now := f.state()
+	for i := range steps {
+		if c := steps[i].change; c != nil {
+			now.apply(c)
+		}
+	}
+	var text strings.Builder
+	for _, key := range slices.Sorted(maps.Keys(now)) {
+		b, err := json.Marshal(now[key])
+		if err != nil {
+			t.Fatal(err)
+		}
+		text.Write(append(b, '\n'))
+	}
+	return found(t, text.String())
+}
+
+// changes are the steps that change something, as people type them.
+func changes(steps []Step) string {
+	var out []string
+	for i := range steps {
+		if steps[i].change != nil {
+			line, _, _ := strings.Cut(steps[i].Line(kubectl.Default), " <<")
+			out = append(out, strings.TrimPrefix(line, "kubectl "))
+		}
+	}
+	return strings.Join(out, "\n")
+}
+
+// led says where the connections of Service cart go, and which share.
+func (f *Found) ledCart() string {
+	for i := range f.Services {
+		if s := &f.Services[i]; s.Metadata.Name == "cart" {
+			text := f.waypointOf(s).name
+			if canary, _ := led(s, useCanary, canaryNamespace); canary.name != "" {
+				text += " " + s.Metadata.Annotations[canaryWeight] + "% " + canary.name
+			}
+			return text
+		}
+	}
+	return "no Service"
+}
+
+// What people do, in any order: after each command the connections go where it says, and nothing is left without its policy.
+func TestEveryOrder(t *testing.T) {
+	for _, start := range []string{"waypoint", ""} {
+		for _, story := range []string{
+			"apply 0: START | canary 10: START 10% cart-waypoint | canary 100: cart-waypoint | canary 0: START | delete: START",
+			"apply 100: cart-waypoint | canary 10: START 10% cart-waypoint | canary 50: START 50% cart-waypoint | canary 0: START",
+			"apply 10: START 10% cart-waypoint | apply 100: cart-waypoint | apply 0: START | canary 100: cart-waypoint | delete: START",
+			"apply 10: START 10% cart-waypoint | delete: START | apply 100: cart-waypoint",
+			"canary 100: refused | apply 100: cart-waypoint | apply 100: cart-waypoint | delete: START | delete: refused",
+		} {
+			f := shop(t, start)
+			for _, one := range strings.Split(story, " | ") {
+				command, want, _ := strings.Cut(one, ": ")
+				verb, share, _ := strings.Cut(command, " ")
+				o := Options{Account: "cart", For: "service", Image: "a/b"}
+				_, _ = fmt.Sscan(share, &o.Percent) // delete has none
+				var steps []Step
+				var err error
+				switch verb {
+				case "apply":
+					steps, _, err = Apply(f, o)
+				case "canary":
+					steps, _, err = Canary(f, o)
+				case "delete":
+					steps, _, err = f.remove("cart-waypoint")
+				}
+				if want = strings.ReplaceAll(want, "START", start); start == "" && strings.Contains(want, "%") {
+					want = "refused" // there is nothing that the rest could go through
+				}
+				if want == "refused" || err != nil {
+					if want != "refused" || err == nil {
+						t.Errorf("%s (from %q): %s: %v, want %s", story, start, command, err, want)
+					}
+					if strings.Contains(one, "%") {
+						break // the story is about a waypoint that is not there now
+					}
+					continue
+				}
+				lost, err := f.Lost(steps)
+				next := done(t, f, steps)
+				if got := next.ledCart(); err != nil || got != want {
+					t.Errorf("%s (from %q): %s leads to %q, want %q: %v\n%s", story, start, command, got, want, err, changes(steps))
+				}
+				if leaves := f.ledCart() != "" && next.ledCart() == ""; (len(lost) > 0) != leaves {
+					t.Errorf("%s (from %q): %s loses %v", story, start, command, lost)
+				}
+				f = next
+			}
+			if labels := fmt.Sprint(f.Services[0].Metadata); strings.HasSuffix(story, "delete: START") && strings.Contains(labels, "cart-waypoint") {
+				t.Errorf("%s leaves %s", story, labels)
+			}
+		}
+	}
+}
+
+// A waypoint that is not there, or that does not take Services, has nobody behind it who would enforce a policy: that is said before anything changes.
+func TestLost(t *testing.T) {
+	loses := func(f *Found, steps []Step) string {
+		t.Helper()
+		lost, err := f.Lost(steps)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return fmt.Sprint(lost)
+	}
+	f := shop(t, "waypoint")
+	steps, _, err := f.remove("waypoint")
+	if got := loses(f, steps); err != nil || !strings.Contains(got, "AuthorizationPolicy shop/read for Service shop/cart") {
+		t.Errorf("the namespace's waypoint is deleted, and loses %s, %v", got, err)
+	}
+	if got := changes(steps); !strings.Contains(got, "label namespace shop --overwrite istio.io/use-waypoint-") {
+		t.Errorf("the namespace's label stays:\n%s", got)
+	}
+	steps, _, err = Apply(f, Options{Account: "cart", For: "service", Percent: 100})
+	f = done(t, f, steps)
+	if got := loses(f, steps); err != nil || got != "[]" {
+		t.Errorf("%v %s", err, got)
+	}
+	steps, _, err = Apply(f, Options{Account: "cart", For: "workload", Percent: 100})
+	if got := loses(f, steps); err != nil || !strings.Contains(got, "shop/read") {
+		t.Errorf("the waypoint no longer takes what is sent to Services, which loses %s, %v", got, err)
+	}
+}
+
+// Labels that lead to a waypoint of the same name elsewhere are another's. Those of other namespaces that lead here are not.
+func TestOnlyItsOwnLabels(t *testing.T) {
+	f := shop(t, "waypoint",
+		`{"kind":"Service","apiVersion":"v1","metadata":{"name":"far","namespace":"shop","labels":{"istio.io/use-waypoint":"own","istio.io/use-waypoint-namespace":"infra"}},"spec":{}}`,
+		`{"kind":"Service","apiVersion":"v1","metadata":{"name":"near","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{}}`,
+		`{"kind":"ServiceEntry","apiVersion":"networking.istio.io/v1","metadata":{"name":"entry","namespace":"shop","labels":{"istio.io/use-waypoint":"own"}},"spec":{"hosts":["a.example"]}}`,
+		`{"kind":"Gateway","apiVersion":"gateway.networking.k8s.io/v1","metadata":{"name":"own","namespace":"shop"},"spec":{"gatewayClassName":"istio-waypoint"}}`)
+	f.elsewhere = []object{}
+	var other object
+	if err := json.Unmarshal([]byte(`{"kind":"Namespace","apiVersion":"v1","metadata":{"name":"web","labels":{"istio.io/use-waypoint":"own","istio.io/use-waypoint-namespace":"shop"}}}`), &other); err != nil {
+		t.Fatal(err)
+	}
+	f.elsewhere = append(f.elsewhere, other)
+	steps, _, err := f.remove("own")
+	if got, want := changes(steps), `annotate service near -n shop --overwrite istio.io/use-waypoint-canary-weight=0
+label service near -n shop --overwrite istio.io/use-waypoint-canary=waypoint
+patch service near -n shop --type merge -p '{"metadata":{"annotations":{"gowaypoint.io/waypoint-before":null,"istio.io/use-waypoint-canary-weight":"0"},"labels":{"istio.io/use-waypoint":null,"istio.io/use-waypoint-canary":"own"}}}'
+label service near -n shop --overwrite istio.io/use-waypoint-canary-
+annotate service near -n shop --overwrite istio.io/use-waypoint-canary-weight-
+label serviceentry.networking.istio.io entry -n shop --overwrite istio.io/use-waypoint-
+label namespace web --overwrite istio.io/use-waypoint- istio.io/use-waypoint-namespace-
+delete gateway.gateway.networking.k8s.io own -n shop`; err != nil || got != want {
+		t.Errorf("%v\n got %s\nwant %s", err, got, want)
+	}
+}
+
+func TestApply(t *testing.T) {
+	o := Options{Account: "cart", Image: "registry.example/waypoint:1", For: "service", Percent: 100}
+	steps, notes, err := Apply(shop(t, ""), o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var got []string
+	for i := range steps {
+		line, _, _ := strings.Cut(steps[i].Line(kubectl.Default), " <<")
+		got = append(got, line)
+	}
+	if want := `kubectl apply -f -
+kubectl wait -n shop --for=create deployment/cart-waypoint --timeout=2m0s
+kubectl wait -n shop '--for=jsonpath={.spec.template.spec.containers[?(@.name=="istio-proxy")].image}=registry.example/waypoint:1' deployment/cart-waypoint --timeout=2m0s
+kubectl rollout status -n shop deployment/cart-waypoint --timeout=2m0s
+kubectl wait -n shop --for=condition=Programmed gateway.gateway.networking.k8s.io/cart-waypoint --timeout=2m0s
+kubectl label service cart -n shop --overwrite istio.io/use-waypoint=cart-waypoint
+kubectl label service all -n shop --overwrite istio.io/use-waypoint=cart-waypoint
+until kubectl get service cart -n shop -o 'jsonpath={.status.conditions[?(@.type=="istio.io/WaypointBound")].message}.' | grep -qF 'attached to waypoint shop/cart-waypoint.'; do sleep 1; done
+until kubectl get service all -n shop -o 'jsonpath={.status.conditions[?(@.type=="istio.io/WaypointBound")].message}.' | grep -qF 'attached to waypoint shop/cart-waypoint.'; do sleep 1; done`; strings.Join(got, "\n") != want {
+		t.Errorf("got\n%s", strings.Join(got, "\n"))
+	}
+	if !strings.Contains(steps[0].Stdin, "sidecar.istio.io/proxyImage: registry.example/waypoint:1") || !strings.Contains(notes[0], "also selects pods of service "+
+		"account web") {
+		t.Errorf("%s\n%q", steps[0].Stdin, notes)
+	}
+	if _, _, err := Apply(shop(t, ""), Options{Account: "card", For: "service"}); err == nil || !strings.Contains(err.Error(), "in use: cart, web") {
+		t.Error(err)
+	}
+}
+
+// An istiod with a revision looks at Gateways that name it.
+func TestRevision(t *testing.T) {
+	f := shop(t, "waypoint")
+	f.gateways[0].Metadata.Labels = map[string]string{revisionLabel: "blue"}
+	for want, o := range map[string]Options{"istio.io/rev: blue": {}, "istio.io/rev: green": {Revision: "green"}} {
+		o.Account, o.For = "cart", "service"
+		steps, _, err := Apply(f, o)
+		if err != nil || !slices.ContainsFunc(steps, func(s Step) bool { return strings.Contains(s.Stdin, want) }) {
+			t.Errorf("no %s: %v %+v", want, err, steps)
+		}
+	}
+}
+
+func TestWaypointName(t *testing.T) {
+	long := strings.Repeat("a", 70)
+	seen := map[string]bool{}
+	for _, account := range []string{"cart", long, long + "b", "team.cart", "team-cart", "7up", strings.Repeat("a.", 100)} {
+		name := WaypointName(account)
+		if len(name) > 63 || !nameOfService.MatchString(name) || seen[name] || !strings.HasSuffix(name, "-waypoint") {
+			t.Errorf("%s: %s", account, name)
+		}
+		seen[name] = true
+	}
+	if got := WaypointName("cart"); got != "cart-waypoint" {
+		t.Error(got)
+	}
+	for _, name := range []string{long, "7up", "a.b", "none"} {
+		if _, _, err := Apply(shop(t, ""), Options{Account: "cart", For: "service", Waypoint: name}); err == nil {
+			t.Errorf("%s is taken", name)
+		}
+	}
+}
+
+// Labels of pods are changed where the outermost owner keeps them.
+func TestOwners(t *testing.T) {
+	owned := func(apiVersion, kind, name string) string {
+		return fmt.Sprintf(`"ownerReferences":[{"apiVersion":%q,"kind":%q,"name":%q,"controller":true}]`, apiVersion, kind, name)
+	}
+	all := map[string]string{
+		"ReplicaSet.v1.apps rs":                   `{"kind":"ReplicaSet","apiVersion":"apps/v1","metadata":{"name":"rs",` + owned("argoproj.io/v1alpha1", "Rollout", "r") + `}}`,
+		"Rollout.v1alpha1.argoproj.io r":          `{"kind":"Rollout","apiVersion":"argoproj.io/v1alpha1","metadata":{"name":"r"},"spec":{"template":{}}}`,
+		"ReplicaSet.v1.apps ref":                  `{"kind":"ReplicaSet","apiVersion":"apps/v1","metadata":{"name":"ref",` + owned("argoproj.io/v1alpha1", "Rollout", "ref") + `}}`,
+		"Rollout.v1alpha1.argoproj.io ref":        `{"kind":"Rollout","apiVersion":"argoproj.io/v1alpha1","metadata":{"name":"ref"},"spec":{"workloadRef":{"apiVersion":"apps/v1","kind":"Deployment","name":"d"}}}`,
+		"deployment d":                            `{"kind":"Deployment","apiVersion":"apps/v1","metadata":{"name":"d"},"spec":{"template":{}}}`,
+		"Job.v1.batch j":                          `{"kind":"Job","apiVersion":"batch/v1","metadata":{"name":"j",` + owned("batch/v1", "CronJob", "night") + `}}`,
+		"CronJob.v1.batch night":                  `{"kind":"CronJob","apiVersion":"batch/v1","metadata":{"name":"night"},"spec":{"jobTemplate":{"spec":{"template":{}}}}}`,
+		"StatefulSet.v1.apps p":                   `{"kind":"StatefulSet","apiVersion":"apps/v1","metadata":{"name":"p",` + owned("monitoring.coreos.com/v1", "Prometheus", "k8s") + `}}`,
+		"Prometheus.v1.monitoring.coreos.com k8s": `{"kind":"Prometheus","apiVersion":"monitoring.coreos.com/v1","metadata":{"name":"k8s"},"spec":{}}`,
+		"StatefulSet.v1.apps db":                  `{"kind":"StatefulSet","apiVersion":"apps/v1","metadata":{"name":"db",` + owned("db.example/v1", "Database", "db") + `}}`,
+		"Database.v1.db.example db":               `{"kind":"Database","apiVersion":"db.example/v1","metadata":{"name":"db"},"spec":{"size":3}}`,
+	}
+	for owner, want := range map[string]string{
+		"apps/v1 ReplicaSet rs":  `patch rollout.argoproj.io r -n '' --type merge -p '{"spec":{"template":{"metadata":{"labels":{"istio.io/use-waypoint":"cart-waypoint"}}}}}'`,
+		"apps/v1 ReplicaSet ref": "patch deployment d ",
+		"batch/v1 Job j":         `patch cronjob night -n '' --type merge -p '{"spec":{"jobTemplate":{"spec":{"template":{"metadata":{`,
+		"apps/v1 StatefulSet p":  `{"spec":{"podMetadata":{"labels"`,
+		"apps/v1 StatefulSet db": "cannot find the pod template of Database db",
+		"v1 Node n1":             "is a static pod",
+	} {
+		o := strings.Fields(owner)
+		f := found(t, `{"kind":"Pod","metadata":{"name":"x",`+owned(o[0], o[1], o[2])+`},"spec":{"serviceAccountName":"cart"}}`)
+		f.get = fromOwners(all)
+		steps, _, err := Apply(f, Options{Account: "cart", For: "workload", Percent: 100})
+		if got := changes(steps) + fmt.Sprint(err); !strings.Contains(got, want) {
+			t.Errorf("%s: got %s\nwant %s", owner, got, want)
+		}
+	}
+}

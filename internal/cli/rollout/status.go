@@ -1,0 +1,194 @@
+package rollout
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
+)
+
+// Result is the outcome of a [Check].
+type Result string
+
+// The results of a check. Only Failed makes a [Report] fail.
+const (
+	Passed  Result = "ok"
+	Warning Result = "warning"
+	Failed  Result = "failed"
+)
+
+// A Check is one observation about a waypoint.
+type Check struct {
+	// Name is the kind of check, such as "replicas" or "certificate".
+	Name    string `json:"name"`
+	Result  Result `json:"result"`
+	Message string `json:"message"`
+	// Hint says what to do. Every check that did not pass has one.
+	Hint string `json:"hint,omitempty"`
+}
+
+// A Report is the result of [Status]. Scripts rely on its JSON keys.
+type Report struct {
+	Namespace string  `json:"namespace"`
+	Gateway   string  `json:"gateway"`
+	OK        bool    `json:"ok"`
+	Checks    []Check `json:"checks"`
+	// Changing is true while pods are starting or terminating.
+	Changing bool `json:"-"`
+}
+
+func (r *Report) pass(name, message string) { r.add(name, Passed, message, "") }
+
+func (r *Report) add(name string, result Result, message, hint string) {
+	r.Checks = append(r.Checks, Check{name, result, message, hint})
+	r.OK = r.OK && result != Failed
+}
+
+// Status checks whether a waypoint works, using the observed state of the
+// cluster and of each replica. An empty name selects the default waypoint. The
+// error is non-nil only if the namespace cannot be read.
+func Status(ctx context.Context, k kubectl.Command, namespace, waypoint string) (*Report, error) {
+	f, err := Find(ctx, k, namespace)
+	if err != nil {
+		return nil, err
+	}
+	waypoint = cmp.Or(waypoint, replicas.DefaultGateway(f.waypoints()))
+	r := &Report{Namespace: namespace, Gateway: waypoint, OK: true}
+	if !r.checkGateway(f) {
+		return r, nil
+	}
+	w, err := readWorkload(ctx, k, place{namespace, waypoint})
+	if err != nil {
+		return nil, err
+	}
+	r.checkWorkload(f.gateway(waypoint), w)
+	f.readOthers(ctx, k, waypoint)
+	services := r.checkTraffic(f)
+	r.checkProxies(readProxies(ctx, k, namespace, w.pods))
+	r.checkPolicies(f, services)
+	return r, ctx.Err()
+}
+
+// checkGateway reports whether the Gateway exists and is a waypoint.
+func (r *Report) checkGateway(f *Found) bool {
+	switch g := f.gateway(r.Gateway); {
+	case g == nil:
+		r.add("gateway", Failed,
+			fmt.Sprintf("Gateway %s does not exist in namespace %s%s", r.Gateway, r.Namespace, others(f.waypoints())),
+			"Check the name and the namespace (-n), or create the waypoint.")
+		return false
+	case g.Spec.GatewayClassName != waypointClass && !slices.ContainsFunc(g.Spec.Listeners, listener.isHBONE):
+		r.add("gateway", Failed,
+			fmt.Sprintf("Gateway %s is not a waypoint: its class is %s", r.Gateway, g.Spec.GatewayClassName),
+			"Name a Gateway of class "+waypointClass+".")
+		return false
+	default:
+		r.checkCondition("gateway", g, "Programmed", "the Gateway is programmed by istiod",
+			"Check that istiod is running and that the Gateway's istio.io/rev label matches its revision.")
+		return true
+	}
+}
+
+// checkCondition checks that a status condition of an object is true.
+func (r *Report) checkCondition(name string, o *object, kind, claim, hint string) {
+	switch c := o.condition(kind); {
+	case c == nil:
+		r.add(name, Failed, claim+": not confirmed by istiod", hint)
+	case c.Status != "True":
+		r.add(name, Failed, fmt.Sprintf("%s: no (%s: %s)", claim, c.Reason, c.Message), hint)
+	default:
+		r.pass(name, claim)
+	}
+}
+
+// checkWorkload checks the number, the state and the images of the pods.
+func (r *Report) checkWorkload(g *object, w *workload) {
+	d, ready := w.deployment, w.readyPods()
+	wanted, describe := 1, "Check istiod's log: the Gateway has no Deployment."
+	if d != nil {
+		wanted = d.Spec.Replicas
+		describe = fmt.Sprintf("Check its Deployment: kubectl describe deployment -n %s %s", r.Namespace, d.Metadata.Name)
+		r.Changing = !d.rolledOut()
+	}
+	if message := fmt.Sprintf("ready pods: %d of %d", ready, wanted); ready == 0 || ready < wanted {
+		r.add("replicas", Failed, message, describe)
+	} else {
+		r.pass("replicas", message)
+	}
+	if d != nil && d.creationError() != "" {
+		r.add("replicas", Failed, "pods cannot be created: "+d.creationError(), describe)
+	}
+	var images []string
+	for i := range w.pods {
+		switch p := &w.pods[i]; {
+		case p.Terminating():
+			r.Changing = true
+		case p.Ready():
+			images = append(images, p.Image())
+		case p.Obstacle().Failing:
+			r.add("pod", Failed, "pod "+p.Name()+" is not ready: "+p.Obstacle().String(), p.Hint(r.Namespace))
+		default:
+			r.add("pod", Warning, "pod "+p.Name()+" is not ready yet: "+p.Obstacle().String(), p.Hint(r.Namespace))
+		}
+	}
+	slices.Sort(images)
+	for _, image := range slices.Compact(images) {
+		r.pass("image", "running image: "+image)
+	}
+	if d != nil {
+		r.checkRequestedImage(g, w)
+	}
+}
+
+// checkRequestedImage checks that the ready pods run the image that the Gateway
+// and the Deployment specify.
+func (r *Report) checkRequestedImage(g *object, w *workload) {
+	d, annotated := w.deployment, g.Metadata.Annotations[proxyImage]
+	image := d.Spec.Template.Image()
+	switch {
+	case g.selfManaged() && annotated != "" && annotated != image:
+		r.add("image", Warning, "the Gateway's "+proxyImage+" annotation has no effect",
+			"istiod does not manage this Deployment. Set the image in the Helm values.")
+	case !g.selfManaged() && !d.uses(annotated) && (annotated != "" || g.Spec.Infrastructure == nil):
+		hint := "If this persists, check istiod's log."
+		if annotated != "" && !strings.Contains(annotated, "/") {
+			hint = "Istio ignores an image name without a slash. Add the registry or repository."
+		}
+		r.add("image", Failed, fmt.Sprintf("the Gateway requests %s, but the Deployment has image %s",
+			cmp.Or(annotated, "Istio's default image"), image), hint)
+	case !d.rolledOut():
+		result := Warning
+		if !slices.ContainsFunc(w.pods, func(p replicas.Pod) bool { return p.Ready() && p.Image() == image }) {
+			result = Failed
+		}
+		r.add("image", result, "the rollout of image "+image+" is not complete",
+			fmt.Sprintf("Follow it with: kubectl rollout status -n %s deployment/%s", r.Namespace, d.Metadata.Name))
+	}
+}
+
+// checkPolicies lists the policies and extensions that target the waypoint or
+// one of its Services.
+func (r *Report) checkPolicies(f *Found, services []string) {
+	for _, p := range slices.Concat(f.policies, f.extensions) {
+		for _, ref := range p.targets() {
+			target := strings.ToLower(ref.Kind) + " " + ref.Name
+			switch {
+			case p.in() != r.Namespace:
+			case target != "gateway "+r.Gateway && (ref.Kind != "Service" || !slices.Contains(services, ref.Name)):
+			case p.Kind == "AuthorizationPolicy": // istiod reports a status only for this kind.
+				claim := "policy " + p.Metadata.Name + " applies to " + target
+				if c := p.condition("WaypointAccepted"); c != nil && c.Reason == "PartiallyInvalid" {
+					r.add("policy", Warning, claim+", but: "+c.Message, "Check the policy's other targetRefs.")
+					continue
+				}
+				r.checkCondition("policy", &p, "WaypointAccepted", claim, "Check the policy's targetRefs.")
+			default:
+				r.pass("policy", p.Kind+" "+p.Metadata.Name+" targets "+target)
+			}
+		}
+	}
+}

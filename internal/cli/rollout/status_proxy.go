@@ -1,0 +1,222 @@
+package rollout
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/kubectl"
+	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+)
+
+// proxy is what a replica's admin port reports.
+type proxy struct {
+	pod      string
+	ready    bool
+	err      error
+	version  string
+	top      *admin.Top // nil if the proxy is Envoy
+	expires  time.Time  // of the certificate; zero if there is none
+	requests float64
+}
+
+// readProxies queries all running pods, a few at a time.
+func readProxies(ctx context.Context, k kubectl.Command, namespace string, pods []replicas.Pod) []*proxy {
+	var proxies []*proxy
+	var reads sync.WaitGroup
+	slots := make(chan struct{}, 8) // Each read runs a kubectl process.
+	for i := range pods {
+		if !pods[i].Running() || pods[i].Terminating() {
+			continue
+		}
+		p := &proxy{pod: pods[i].Name(), ready: pods[i].Ready()}
+		proxies = append(proxies, p)
+		reads.Go(func() {
+			slots <- struct{}{}
+			defer func() { <-slots }()
+			p.err = p.connect(ctx, k, namespace)
+		})
+	}
+	reads.Wait()
+	return proxies
+}
+
+// connect reads the admin port through kubectl port-forward, or through kubectl
+// exec if the user may not forward ports.
+func (p *proxy) connect(ctx context.Context, k kubectl.Command, namespace string) error {
+	tunnel, err := k.Forward(ctx, namespace, "pod/"+p.pod, replicas.AdminPort)
+	if err == nil {
+		defer tunnel.Close()
+		return p.read(func(path string) ([]byte, error) { return replicas.Fetch(ctx, "http://"+tunnel.Address+"/"+path) })
+	}
+	if !kubectl.IsForbidden(err) {
+		return err
+	}
+	execErr := p.read(func(path string) ([]byte, error) {
+		return k.Run(ctx, "", "exec", "-n", namespace, p.pod, "-c", replicas.ProxyContainer, "--",
+			"pilot-agent", "request", "GET", path)
+	})
+	if kubectl.IsForbidden(execErr) {
+		return err
+	}
+	return execErr
+}
+
+var requestCounter = regexp.MustCompile(`(?m)^istio_(?:requests|tcp_connections_opened)_total\{.*\} (\S+)$`)
+
+// read fills in p from the admin endpoints that get returns.
+func (p *proxy) read(get func(path string) ([]byte, error)) error {
+	decode := func(path string, v any) error {
+		body, err := get(path)
+		if err != nil {
+			return err
+		}
+		return json.Unmarshal(body, v)
+	}
+	var info struct {
+		Version string `json:"version"` // REVISION/VERSION/Clean/RELEASE/TLS-LIBRARY
+	}
+	if err := decode("server_info", &info); err != nil {
+		return err
+	}
+	p.version = info.Version
+	parts := strings.Split(info.Version, "/")
+	if len(parts) > 1 {
+		p.version = parts[1]
+	}
+	if strings.HasPrefix(parts[len(parts)-1], "go") {
+		p.top = &admin.Top{}
+		if err := decode("top", p.top); err != nil {
+			return err
+		}
+	}
+	var certs struct {
+		Certificates []struct {
+			Chain []struct {
+				Expires time.Time `json:"expiration_time"`
+			} `json:"cert_chain"`
+		} `json:"certificates"`
+	}
+	if err := decode("certs", &certs); err != nil {
+		return err
+	}
+	for _, c := range certs.Certificates {
+		if len(c.Chain) > 0 && (p.expires.IsZero() || c.Chain[0].Expires.Before(p.expires)) {
+			p.expires = c.Chain[0].Expires
+		}
+	}
+	metrics, err := get("stats/prometheus?filter=" + url.QueryEscape("istio_(requests|tcp_connections_opened)_total"))
+	for _, m := range requestCounter.FindAllSubmatch(metrics, -1) {
+		if v, err := strconv.ParseFloat(string(m[1]), 64); err == nil {
+			p.requests += v
+		}
+	}
+	return err
+}
+
+// checkProxies checks each replica's own view of its state.
+func (r *Report) checkProxies(proxies []*proxy) {
+	requests, reached := 0.0, 0
+	for _, p := range proxies {
+		switch {
+		case kubectl.IsForbidden(p.err):
+			r.add("proxy", Failed, "cannot query the pods: "+p.err.Error(), "Ask a cluster admin for this permission.")
+			return
+		case p.err != nil && !p.ready: // It may not have opened the port yet.
+		case p.err != nil:
+			r.add("proxy", Failed, "cannot query pod "+p.pod+": "+p.err.Error(), r.logHint(p))
+		default:
+			r.checkProxy(p)
+			requests, reached = requests+p.requests, reached+1
+		}
+	}
+	message := fmt.Sprintf("requests and TCP connections handled by the current pods: %.0f", requests)
+	if requests > 0 {
+		r.pass("traffic", message)
+	} else if reached > 0 {
+		r.add("traffic", Warning, message, "This is normal for new pods. Otherwise, check that the clients are in "+
+			"the ambient mesh.")
+	}
+}
+
+func (r *Report) logHint(p *proxy) string {
+	return fmt.Sprintf("Check its log: kubectl logs -n %s %s", r.Namespace, p.pod)
+}
+
+func (r *Report) checkProxy(p *proxy) {
+	pod, failure := "pod "+p.pod, Failed
+	if !p.ready { // A starting pod has no connection or certificate yet, and gets no traffic.
+		failure = Warning
+	}
+	switch {
+	case p.top == nil:
+		r.add("proxy", Warning, pod+" runs Envoy "+p.version+", so its configuration is not checked",
+			"Check it with: istioctl proxy-status")
+	case p.top.Waiting != "":
+		r.add("proxy", failure, pod+" runs gowaypoint "+p.version+" and is not ready: "+p.top.Waiting, r.logHint(p))
+	default:
+		r.pass("proxy", pod+" runs gowaypoint "+p.version)
+	}
+	const caHint = "Check the logs of istiod or your CA."
+	switch expires := p.expires.UTC().Format(time.RFC3339); {
+	case p.expires.IsZero() && p.top == nil: // Envoy requests none until a Service uses it.
+		r.add("certificate", Warning, pod+" has no certificate", caHint)
+	case p.expires.IsZero():
+		r.add("certificate", failure, pod+" has no certificate", caHint)
+	case time.Until(p.expires) <= 0:
+		r.add("certificate", Failed, pod+" has a certificate that expired at "+expires, caHint)
+	default:
+		r.pass("certificate", pod+" has a certificate that is valid until "+expires)
+	}
+	if p.top == nil {
+		return
+	}
+	if p.top.Control.Connected {
+		r.pass("istiod", pod+" is connected to istiod")
+	} else {
+		r.add("istiod", failure, strings.TrimSuffix(pod+" is not connected to istiod: "+p.top.Control.Error, ": "),
+			"Check that istiod is running and that the pod can reach it on port 15012.")
+	}
+	r.checkProblems(p)
+}
+
+// checkProblems reports the problems that a replica has found in itself.
+func (r *Report) checkProblems(p *proxy) {
+	if !slices.ContainsFunc(p.top.Problems, func(problem problems.Problem) bool {
+		return problem.Kind == problems.Refused || problem.Kind == problems.Behind
+	}) {
+		r.pass("configuration", "pod "+p.pod+" has rejected no configuration")
+	}
+	for _, problem := range p.top.Problems {
+		name, result, text := "proxy", Failed, problem.Reason
+		switch problem.Kind {
+		case problems.Istiod:
+			continue // The istiod check covers it.
+		case problems.Certificate:
+			name = "certificate"
+		case problems.Refused:
+			name, text = "configuration", "rejected configuration fails closed: "+text
+		case problems.Behind:
+			name, text = "configuration", "a configuration update was rejected: "+text
+		case problems.Inexact:
+			name, result = "configuration", Warning
+		case problems.Clients: // One client with a bad certificate can cause this.
+			result = Warning
+		default:
+		}
+		if problem.Affects != "" {
+			text += " (" + problem.Affects + ")"
+		}
+		r.add(name, result, "pod "+p.pod+": "+text, cmp.Or(problem.LookAt, r.logHint(p)))
+	}
+}

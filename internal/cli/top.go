@@ -1,0 +1,152 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/replicas"
+	"github.com/gowaypoint/gowaypoint/internal/cli/top"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+)
+
+type topOptions struct {
+	interval   time.Duration
+	once, json bool
+	rows       int
+	// stay is the longest time between two samples. The waypoint stops counting
+	// after 30 seconds without one.
+	stay time.Duration
+}
+
+func topCommand() *cobra.Command {
+	o := topOptions{stay: 10 * time.Second}
+	var target observeFlags
+	c := &cobra.Command{
+		Use:   "top [GATEWAY]",
+		Short: "Show live traffic by route, policy and failure cause",
+		Long: `Show request rates, errors, denials and latency per route, decisions per policy,
+and failures per cause. The waypoint collects per-route statistics only while a
+client is watching, so the first figures appear after one interval.
+
+` + observeHelp,
+		Example: `  waypoint top -n shop
+  waypoint top -n shop cart-waypoint --once
+  waypoint top -n shop --once --json | jq '.policies[] | select(.result == "denied" and .in_window > 0)'`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if o.interval < 100*time.Millisecond {
+				return usageError{fmt.Errorf("invalid --interval %v: must be at least 100ms", o.interval)}
+			}
+			base, err := target.adminURL(cmd, args)
+			if err != nil {
+				return err
+			}
+			if base != "" {
+				return o.run(cmd.Context(), cmd.OutOrStdout(), adminSampler(base))
+			}
+			return target.follow(cmd, args, func(ctx context.Context, set *replicas.Set) error {
+				return o.run(ctx, cmd.OutOrStdout(), func(ctx context.Context) (*admin.Top, error) {
+					return set.Top(ctx), nil
+				})
+			})
+		},
+	}
+	target.registerWithAdmin(c)
+	f := c.Flags()
+	f.DurationVar(&o.interval, "interval", 2*time.Second, "refresh interval")
+	f.BoolVar(&o.once, "once", false, "print the statistics for one interval and exit")
+	f.BoolVar(&o.json, "json", false, "print each interval as a line of JSON")
+	f.IntVar(&o.rows, "rows", 20, "maximum number of rows per table")
+	return c
+}
+
+// A sampler returns a waypoint's current totals.
+type sampler func(context.Context) (*admin.Top, error)
+
+// run prints the statistics of each interval until ctx is canceled.
+func (o *topOptions) run(ctx context.Context, out io.Writer, sample sampler) error {
+	before, err := sample(ctx)
+	if err != nil {
+		return err
+	}
+	tick := time.NewTicker(o.interval)
+	defer tick.Stop()
+	stay := time.NewTicker(o.stay)
+	defer stay.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-stay.C:
+			_, _ = sample(ctx) // The sample at the end of the interval reports any error.
+			continue
+		case <-tick.C:
+		}
+		now, err := sample(ctx)
+		if ctx.Err() != nil {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		w := top.Between(before, now)
+		before = now
+		if err := o.show(out, &w); err != nil || o.once {
+			return err
+		}
+	}
+}
+
+// clearScreen puts the cursor at the top left and clears what is behind it.
+const clearScreen = "\x1b[H\x1b[2J"
+
+func (o *topOptions) show(out io.Writer, w *top.Window) error {
+	if o.json {
+		return json.NewEncoder(out).Encode(w)
+	}
+	text := w.Table(o.rows)
+	switch {
+	case o.once:
+	case isTerminal(out):
+		text = clearScreen + text
+	default:
+		text += "\n"
+	}
+	_, err := io.WriteString(out, text)
+	return err
+}
+
+func isTerminal(w io.Writer) bool {
+	f, ok := w.(*os.File)
+	if !ok {
+		return false
+	}
+	info, err := f.Stat()
+	return err == nil && info.Mode()&os.ModeCharDevice != 0
+}
+
+// adminSampler returns a sampler for a single admin port.
+func adminSampler(base string) sampler {
+	return func(ctx context.Context) (*admin.Top, error) {
+		body, err := replicas.Fetch(ctx, base+"/top")
+		var status *replicas.StatusError
+		if errors.As(err, &status) {
+			return nil, fmt.Errorf("%s/top returned status %d; check that --admin points to a gowaypoint admin port",
+				base, status.Code)
+		} else if err != nil {
+			return nil, unreachableAdmin(err)
+		}
+		var t admin.Top
+		if err := json.Unmarshal(body, &t); err != nil {
+			return nil, fmt.Errorf("%s/top: %w", base, err)
+		}
+		return &t, nil
+	}
+}

@@ -1,0 +1,142 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"regexp"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/top"
+	"github.com/gowaypoint/gowaypoint/internal/demo"
+)
+
+// runTop runs the command and returns what it printed to out.
+func runTop(ctx context.Context, t *testing.T, out *output, args ...string) string {
+	t.Helper()
+	root := command()
+	root.SetOut(out)
+	root.SetArgs(append([]string{"top"}, args...))
+	if err := root.ExecuteContext(ctx); err != nil {
+		t.Fatal(err)
+	}
+	return out.String()
+}
+
+// What `waypoint top` shows of a real waypoint in this process, whose policy allows GET alone.
+func TestTop(t *testing.T) {
+	ctx, cancel := context.WithCancel(context.Background())
+	out := &output{}
+	ended := make(chan error, 1)
+	go func() {
+		ended <- demo.Run(ctx, demo.Options{AnyPort: true, Out: out, Version: version, Admin: adminSources})
+	}()
+	defer func() {
+		cancel()
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	}()
+	out.await(t, "census")
+	after := func(label string) string {
+		_, rest, _ := strings.Cut(out.String(), label)
+		return strings.Trim(strings.Fields(rest)[0], ",")
+	}
+	in, adminURL := after("  listen   "), strings.TrimSuffix(after("admin    "), "/config_dump")
+
+	// Each look at the admin port comes after some requests, so that no window is empty.
+	target, err := url.Parse(adminURL)
+	if err != nil {
+		t.Fatal(err)
+	}
+	front := httptest.NewServer(&httputil.ReverseProxy{Rewrite: func(look *httputil.ProxyRequest) {
+		for _, method := range slices.Repeat([]string{http.MethodGet, http.MethodPost}, 10) {
+			if req, err := http.NewRequestWithContext(ctx, method, in+"/hello", http.NoBody); err == nil {
+				if resp, err := http.DefaultClient.Do(req); err == nil {
+					_ = resp.Body.Close()
+				}
+			}
+		}
+		look.SetURL(target)
+	}})
+	defer front.Close()
+
+	var w top.Window
+	if err := json.Unmarshal([]byte(runTop(ctx, t, &output{}, "--admin", front.URL, "--once", "--json", "--interval", "500ms")), &w); err != nil {
+		t.Fatal(err)
+	}
+	if len(w.Routes) != 1 || w.Seconds < 0.4 {
+		t.Fatalf("%+v", w)
+	}
+	if r := w.Routes[0]; !strings.HasPrefix(r.Service, "helloworld.") || r.Requests < 2 || r.Errors != 0 || r.Denied < r.Requests/2-1 || r.Denied > r.Requests/2+1 ||
+		r.P50 <= 0 || r.P99 < r.P50 || r.Rate < 1 {
+		t.Errorf("%+v", r)
+	}
+	if p := w.Policies; len(p) < 2 || p[0].Policy != "none" || p[0].Result != "denied" || p[0].InWindow == 0 || p[1].Policy != "default/allow-get" || p[1].Result != "allowed" || p[1].InWindow == 0 {
+		t.Errorf("%+v", p)
+	}
+
+	// Without --once it goes on, until somebody ends it.
+	live, end := context.WithTimeout(ctx, 15*time.Second)
+	defer end()
+	tables := &output{}
+	go func() {
+		for live.Err() == nil && strings.Count(tables.String(), "REQ/S") < 2 {
+			time.Sleep(10 * time.Millisecond)
+		}
+		end()
+	}()
+	text := runTop(live, t, tables, "--admin", front.URL, "--interval", "250ms")
+	want := regexp.MustCompile(`(?s)^waypoint\S* +\d\d:\d\d:\d\d  requests \S+/s  errors 0 %  denied \S+/s\n\n` +
+		` *REQ/S  ERRORS  DENIED/S +P50 +P99 +ROUTE\n *\S+ +0 % +\S+ +\S+ ms +\S+ ms +helloworld\.\S+ \S+\n\n` +
+		` *DECISIONS/S +SINCE START +POLICY\n *\S+ +\d+ +denied: no ALLOW policy matched\n *\S+ +\d+ +allowed by ALLOW default/allow-get\n`)
+	if !want.MatchString(text) || strings.Count(text, "REQ/S") < 2 || strings.Contains(text, "\x1b") {
+		t.Errorf("printed\n%s", text)
+	}
+}
+
+// In a long window the waypoint is looked at meanwhile, or it would stop counting.
+func TestTopStays(t *testing.T) {
+	ctx, enough := context.WithTimeout(t.Context(), time.Minute)
+	defer enough()
+	var looks atomic.Int32
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if looks.Add(1) == 4 {
+			enough()
+		}
+		_, _ = w.Write([]byte("{}")) // to memory
+	}))
+	defer s.Close()
+	o := topOptions{interval: time.Hour, once: true, stay: 50 * time.Millisecond}
+	if err := o.run(ctx, io.Discard, adminSampler(s.URL)); err != nil {
+		t.Fatal(err)
+	}
+	if n := looks.Load(); n < 4 {
+		t.Errorf("%d looks", n)
+	}
+}
+
+// What is wrong is said so that one knows what to do.
+func TestTopRefused(t *testing.T) {
+	other := httptest.NewServer(http.NotFoundHandler())
+	defer other.Close()
+	for _, c := range []struct{ url, interval, want string }{
+		{other.URL, "1s", "check that --admin points to a gowaypoint admin port"}, {"http://127.0.0.1:1", "1s", "cannot reach the waypoint's " +
+			"admin port"},
+		{other.URL, "1ms", "invalid --interval 1ms: must be at least 100ms"},
+	} {
+		root := command()
+		root.SetArgs([]string{"top", "--once", "--admin", c.url, "--interval", c.interval})
+		if err := root.Execute(); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: %v", c.url, err)
+		}
+	}
+}

@@ -1,0 +1,80 @@
+package cli
+
+import (
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"runtime"
+	"runtime/debug"
+
+	"github.com/spf13/cobra"
+
+	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
+	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
+)
+
+// version is set by the linker: -X github.com/gowaypoint/gowaypoint/extend/program.version=1.2.3.
+var version = "0.1.0"
+
+func versionCommand() *cobra.Command {
+	var output string
+	var short bool
+	c := &cobra.Command{
+		Use:   "version",
+		Short: "Print the version",
+		Args:  cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			out := cmd.OutOrStdout()
+			switch {
+			case output == "json":
+				return json.NewEncoder(out).Encode(map[string]any{"clientVersion": map[string]string{
+					"version": version, "revision": revision(), "golang_version": runtime.Version(), "istio_version": bootstrap.IstioVersion,
+				}})
+			case output != "":
+				return usageError{fmt.Errorf("invalid --output %q: must be json", output)}
+			case short:
+				fmt.Fprintln(out, version)
+			default:
+				fmt.Fprintln(out, versionText())
+			}
+			return nil
+		},
+	}
+	c.Flags().StringVarP(&output, "output", "o", "", "output format: json (default: text)")
+	complete.Values(c, "output", "json")
+	c.Flags().BoolVarP(&short, "short", "s", false, "print only the version number")
+	return c
+}
+
+func versionText() string {
+	return fmt.Sprintf("gowaypoint %s (revision %s, %s), compatible with Istio %s", version, revision(), runtime.Version(), bootstrap.IstioVersion)
+}
+
+// revision is the commit that the binary was built from. `go install …@latest` knows the module's version alone, which is a tag, or has the commit at its end.
+func revision() string {
+	info, ok := debug.ReadBuildInfo()
+	if !ok {
+		return unknown
+	}
+	for _, s := range info.Settings {
+		if s.Key == "vcs.revision" {
+			return s.Value
+		}
+	}
+	return moduleRevision(info.Main.Version)
+}
+
+const unknown = "unknown"
+
+// pseudoVersion is that of a commit without a tag: time and commit are its last parts.
+var pseudoVersion = regexp.MustCompile(`[-.]\d{14}-([0-9a-f]{12})$`)
+
+func moduleRevision(version string) string {
+	if m := pseudoVersion.FindStringSubmatch(version); m != nil {
+		return m[1]
+	}
+	if version == "" || version == "(devel)" {
+		return unknown
+	}
+	return version
+}

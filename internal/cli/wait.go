@@ -1,0 +1,71 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+)
+
+// healthPort is where the kubelet asks whether a waypoint is ready.
+const healthPort = 15021
+
+func waitCommand() *cobra.Command {
+	var timeout, period, requestMillis int
+	var url string
+	c := &cobra.Command{
+		Use:   "wait",
+		Short: "Wait until the waypoint is ready",
+		Args:  cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if !strings.Contains(url, "://") { // an address, as other commands take it
+				address, err := hostPort(url, healthPort)
+				if err != nil {
+					return usageError{fmt.Errorf("--url: %w", err)}
+				}
+				url = "http://" + address + "/healthz/ready"
+			}
+			ctx, cancel := context.WithTimeout(cmd.Context(), time.Duration(timeout)*time.Second)
+			defer cancel()
+			client := &http.Client{Timeout: time.Duration(requestMillis) * time.Millisecond}
+			return wait(ctx, client, url, time.Duration(period)*time.Millisecond)
+		},
+	}
+	// pilot-agent's flags and defaults.
+	c.Flags().IntVar(&timeout, "timeoutSeconds", 60, "maximum time to wait, in seconds")
+	c.Flags().IntVar(&requestMillis, "requestTimeoutMillis", 500, "timeout for each request, in milliseconds")
+	c.Flags().IntVar(&period, "periodMillis", 500, "time between requests, in milliseconds")
+	c.Flags().StringVar(&url, "url", "http://localhost:15021/healthz/ready", "readiness URL to poll")
+	return c
+}
+
+func wait(ctx context.Context, client *http.Client, url string, period time.Duration) error {
+	var last string
+	for {
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+		if err != nil {
+			return err
+		}
+		resp, err := client.Do(req)
+		switch {
+		case err != nil:
+			if ctx.Err() == nil { // else the time is up, and what was heard before says more
+				last = err.Error()
+			}
+		case resp.StatusCode == http.StatusOK:
+			_ = resp.Body.Close()
+			return nil
+		default:
+			last = resp.Status
+			_ = resp.Body.Close()
+		}
+		select {
+		case <-ctx.Done():
+			return fmt.Errorf("the waypoint is not ready: %s", last)
+		case <-time.After(period):
+		}
+	}
+}

@@ -1,0 +1,187 @@
+package demo
+
+import (
+	"bytes"
+	"context"
+	"net"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/internal/cli/conformance"
+	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+)
+
+// What a mesh is configured with.
+const configured = meshOfCart + policiesOfCart
+
+const meshOfCart = `
+apiVersion: v1
+kind: Namespace
+metadata: {name: default, labels: {istio.io/dataplane-mode: ambient, istio.io/use-waypoint: waypoint}}
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: waypoint}
+spec: {gatewayClassName: istio-waypoint, listeners: [{name: mesh, port: 15008, protocol: HBONE}]}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: cart}
+spec: {clusterIP: 10.96.0.7, selector: {app: cart}, ports: [{name: http, port: 80}]}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: sync}
+spec: {clusterIP: 10.96.0.8, selector: {app: cart}, ports: [{name: tcp, port: 9000}]}
+---
+apiVersion: v1
+kind: Service
+metadata: {name: closed}
+spec: {clusterIP: 10.96.0.9, selector: {app: cart}, ports: [{name: tcp, port: 9000}]}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: cart, labels: {app: cart}}
+spec: {containers: [{name: cart}]}
+`
+
+const policiesOfCart = `
+---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: read}
+spec:
+  targetRefs: [{kind: Service, group: "", name: cart}]
+  rules:
+  - from: [{source: {namespaces: [web]}}]
+    to: [{operation: {methods: [GET, HEAD], paths: ["/cart*"], hosts: [cart.default, "cart.default:*"]}}]
+  - from: [{source: {principals: [cluster.local/ns/ops/sa/admin]}}]
+    to: [{operation: {methods: [DELETE]}}]
+    when: [{key: "request.headers[x-reason]", values: ["*"]}]
+---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: no-internal}
+spec:
+  targetRefs: [{kind: Service, group: "", name: cart}]
+  action: DENY
+  rules:
+  - to: [{operation: {paths: ["/cart/internal/*"]}}]
+---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: sync}
+spec:
+  targetRefs: [{kind: Service, group: "", name: sync}]
+  rules:
+  - from: [{source: {namespaces: [sync]}}]
+    to: [{operation: {ports: ["9000"]}}]
+---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: closed}
+spec:
+  targetRefs: [{kind: Service, group: "", name: closed}]
+  action: DENY
+  rules:
+  - to: [{operation: {paths: ["/internal/*"]}}] # without HTTP there is no path, and the rule is about every connection
+`
+
+// from is where the requests come from.
+var from = netip.MustParseAddr("10.244.9.9")
+
+func startConfigured(t *testing.T) *stack {
+	t.Helper()
+	s, err := start(t.Context(), options(&bytes.Buffer{}), []manifests.File{{Name: "mesh.yaml", Data: []byte(configured)}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(s.Close)
+	return s
+}
+
+func planFor(t *testing.T, o conformance.Options) *conformance.Plan {
+	t.Helper()
+	set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(configured)}}, manifest.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	o.Gateway, o.Everything, o.From = "default/waypoint", true, from
+	plan, err := conformance.Make(set, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return plan
+}
+
+func (s *stack) conforms(t *testing.T, plan *conformance.Plan, perSecond float64) []conformance.Result {
+	t.Helper()
+	client := &conformance.Client{
+		Waypoint: "10.245.0.1:15008", Identity: "spiffe://cluster.local/ns/default/sa/waypoint", Issuer: s.ca,
+		Dial: func(ctx context.Context, to string) (net.Conn, error) { return s.network.DialFrom(ctx, from, to) },
+	}
+	defer client.Close()
+	decisions, err := conformance.Follow(t.Context(), s.admin.AdminAddr().String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	results, err := conformance.Run(t.Context(), plan, client, perSecond)
+	if err != nil {
+		t.Fatal(err)
+	}
+	decisions.Compare(results)
+	return results
+}
+
+// Connections without HTTP. Where nobody at all is let through, as to Service closed, a client cannot tell a refusal from a Service without pods: the waypoint
+// can, on its admin port.
+func TestConformanceOfConnections(t *testing.T) {
+	s := startConfigured(t)
+	plan := planFor(t, conformance.Options{Services: []string{"Service/default/closed", "Service/default/sync"}})
+	for _, fault := range []struct{ name, old, new string }{
+		{"none", "", ""},
+		{"all are refused", `"9000"`, `"9001"`},
+		{"all are let through", "namespaces: [sync]", `namespaces: ["*"]`},
+	} {
+		t.Run(fault.name, func(t *testing.T) {
+			if err := s.apply(t.Context(), []manifests.File{{Name: "mesh.yaml", Data: []byte(strings.Replace(configured, fault.old, fault.new, 1))}}); err != nil {
+				t.Fatal(err)
+			}
+			results := s.conforms(t, plan, 50) // it tells of 100 in a second
+			agree, differ := conformance.Count(results, conformance.Agrees), conformance.Count(results, conformance.Differs)
+			if (differ == 0) != (fault.name == "none") || agree == 0 || agree+differ != len(results) {
+				t.Errorf("%+v", results)
+			}
+		})
+	}
+}
+
+// A waypoint with a fault is found out, and one that does as it is told is not. e2e/verdicts has more faults, and Envoy.
+func TestConformanceFindsFaults(t *testing.T) {
+	s := startConfigured(t)
+	plan := planFor(t, conformance.Options{Services: []string{"Service/default/cart"}})
+	for _, fault := range []struct{ name, old, new string }{
+		{"none", "", ""},
+		{"a policy is left out", policiesOfCart, ""},
+		{"another policy decides", "name: read", "name: other"},
+		{"a host does without its port form", `, "cart.default:*"`, ""},
+	} {
+		t.Run(fault.name, func(t *testing.T) {
+			faulty := strings.Replace(configured, fault.old, fault.new, 1)
+			if err := s.apply(t.Context(), []manifests.File{{Name: "mesh.yaml", Data: []byte(faulty)}}); err != nil {
+				t.Fatal(err)
+			}
+			results := s.conforms(t, plan, 10_000)
+			var report strings.Builder
+			if err := conformance.Text(&report, plan, results); err != nil {
+				t.Fatal(err)
+			}
+			differ := conformance.Count(results, conformance.Differs)
+			if (differ == 0) != (fault.name == "none") || conformance.Count(results, conformance.NoVerdict) > 0 || differ+conformance.Count(results, conformance.Agrees) < 100 {
+				t.Error(report.String())
+			}
+		})
+	}
+}

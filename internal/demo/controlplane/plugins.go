@@ -1,0 +1,53 @@
+package controlplane
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/durationpb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	httpwasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/wasm/v3"
+	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
+)
+
+// plugins are the filters of the WasmPlugins for a service that stand in one of these phases, those with the highest priority first. istiod sends their
+// configurations one by one; here they are in their places.
+func (b *builder) plugins(s *manifests.Service, phases ...string) (out []*hcmv3.HttpFilter) {
+	var list []manifests.Plugin
+	for _, p := range b.mesh.Plugins {
+		if slices.Contains(phases, p.Phase) && p.Of(s) {
+			list = append(list, p)
+		}
+	}
+	slices.SortStableFunc(list, func(p, q manifests.Plugin) int {
+		return cmp.Or(cmp.Compare(slices.Index(phases, p.Phase), slices.Index(phases, q.Phase)), cmp.Compare(q.Priority, p.Priority))
+	})
+	for _, p := range list {
+		policy := wasmv3.FailurePolicy_FAIL_CLOSED
+		if p.FailOpen {
+			policy = wasmv3.FailurePolicy_FAIL_OPEN
+		}
+		name := p.Namespace + "." + p.Name
+		out = append(out, b.httpFilter("extensions.istio.io/wasmplugin/"+name, &httpwasmv3.Wasm{Config: &wasmv3.PluginConfig{
+			Name: name, FailurePolicy: policy, Configuration: b.any(wrapperspb.String(p.Config)),
+			Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{Runtime: "envoy.wasm.runtime.v8", Code: module(p.URL)}},
+		}}))
+	}
+	return out
+}
+
+// module says where a plugin's module is.
+func module(url string) *corev3.AsyncDataSource {
+	if file, ok := strings.CutPrefix(url, "file://"); ok {
+		return &corev3.AsyncDataSource{Specifier: &corev3.AsyncDataSource_Local{Local: &corev3.DataSource{Specifier: &corev3.DataSource_Filename{Filename: file}}}}
+	}
+	return &corev3.AsyncDataSource{Specifier: &corev3.AsyncDataSource_Remote{Remote: &corev3.RemoteDataSource{HttpUri: &corev3.HttpUri{
+		Uri: url, Timeout: durationpb.New(30e9), HttpUpstreamType: &corev3.HttpUri_Cluster{Cluster: "_"},
+	}}}}
+}

@@ -1,0 +1,102 @@
+package demo
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+const root = "../../"
+
+// docs is the text of all pages.
+func docs(t *testing.T) string {
+	t.Helper()
+	var all strings.Builder
+	pages, err := filepath.Glob(root + "docs/*/*.md")
+	if err != nil || len(pages) == 0 {
+		t.Fatal("no pages", err)
+	}
+	for _, p := range pages {
+		b, err := os.ReadFile(p) //nolint:gosec // ours
+		if err != nil {
+			t.Fatal(err)
+		}
+		all.Write(b)
+	}
+	return all.String()
+}
+
+// Every metric that a waypoint has of its own stands on a page.
+func TestMetricsHaveARow(t *testing.T) {
+	s, _ := startOn(t, options(&bytes.Buffer{}), map[string]string{"policy.yaml": `
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: read}
+spec: {targetRefs: [{kind: Service, group: "", name: helloworld}], rules: [{to: [{operation: {methods: [GET]}}]}]}
+`})
+	for _, method := range []string{"GET", "POST"} {
+		ask(t, s, method, "/hello", nil)
+	}
+	resp, err := http.Get(fmt.Sprintf("http://%s/stats/prometheus", s.admin.PrometheusAddr()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = resp.Body.Close() }()
+	page, err := io.ReadAll(resp.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	names, text := regexp.MustCompile(`(?m)^# TYPE (waypoint_\w+)`).FindAllSubmatch(page, -1), docs(t)
+	if len(names) < 20 {
+		t.Errorf("the page has only %d metrics of ours", len(names))
+	}
+	for _, m := range names {
+		if !strings.Contains(text, string(m[1])) {
+			t.Errorf("no page under docs/ says what %s is", m[1])
+		}
+	}
+}
+
+// metrics.md has all of them, those too that show only when something is wrong.
+func TestMetricsPageIsComplete(t *testing.T) {
+	source, err := os.ReadFile(root + "waypoint/metrics.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	page, err := os.ReadFile(root + "docs/reference/metrics.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	names := regexp.MustCompile(`(?:Counter\(|Gauge\(|{Name: )"(\w+)"`).FindAllSubmatch(source, -1)
+	if len(names) < 40 {
+		t.Errorf("only %d metrics were found in the source", len(names))
+	}
+	for _, m := range names {
+		if !strings.Contains(string(page), "| `waypoint_"+string(m[1])+"` |") {
+			t.Errorf("docs/reference/metrics.md has no row for waypoint_%s", m[1])
+		}
+	}
+}
+
+// So does every setting.
+func TestSettingsHaveARow(t *testing.T) {
+	text, setting, found := docs(t), regexp.MustCompile(`ownPrefix \+ "(\w+)"`), 0
+	b, err := os.ReadFile(root + "waypoint/bootstrap/own.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range setting.FindAllSubmatch(b, -1) {
+		if found++; !strings.Contains(text, "GOWAYPOINT_"+string(m[1])) {
+			t.Errorf("no page under docs/ says what GOWAYPOINT_%s does", m[1])
+		}
+	}
+	if found < 7 {
+		t.Errorf("only %d settings were found in the source", found)
+	}
+}

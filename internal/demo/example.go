@@ -1,0 +1,122 @@
+package demo
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/authz/x/witness"
+	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+)
+
+// example is a request for the greeting.
+type example struct {
+	query.Query
+	as    *manifests.Pod
+	named bool   // it says as whom
+	to    string // "" is the service to which requests go that name none
+}
+
+// curl is the request for a shell.
+func (e *example) curl(in string) string {
+	words := []string{"curl"}
+	add := func(flag, value string) { words = append(words, flag, query.Quote(value)) }
+	if e.Method != http.MethodGet {
+		add("-X", e.Method)
+	}
+	if e.named {
+		add("-H", "x-demo-as: "+e.as.Account.String())
+	}
+	if e.to != "" {
+		add("-H", "x-demo-to: "+e.to)
+	}
+	if e.Claims != nil {
+		claims, _ := json.Marshal(e.Claims) // they came out of policies, as texts and lists of them
+		add("-H", "x-demo-claims: "+string(claims))
+	}
+	for _, h := range e.Headers {
+		add("-H", h.Name+": "+h.Value)
+	}
+	return strings.Join(append(words, query.Quote(in+e.Path)), " ")
+}
+
+// asking looks for requests to a service.
+type asking struct {
+	mesh    *manifests.Mesh
+	service *manifests.Service
+	port    uint16
+}
+
+// manyTries bounds the search: whoever starts the demo waits for it.
+const manyTries = 2000
+
+// find returns a request of a pod that the policies allow, or one that they refuse; nil if none was found. What is plain comes first.
+func (a *asking) find(as *manifests.Pod, allowed bool) *example {
+	rules, err := istio.Compile(a.mesh.Policies, targetOf(a.mesh, a.service))
+	if err != nil {
+		return nil // nothing is in force then, and that has been said
+	}
+	chain, err := rules.Chain()
+	if err != nil {
+		return nil //nolint:nilerr // as above
+	}
+	path := a.path()
+	tries := []query.Query{{Method: http.MethodGet, Path: path}, {Method: http.MethodPost, Path: path}}
+	if found, err := witness.Of(a.mesh.Policies, witness.Options{Target: targetOf(a.mesh, a.service), Defaults: tries[0], Limit: manyTries}); err == nil {
+		tries = append(tries, found.Queries...)
+	}
+	_, explicit := caller(a.mesh, as.Account.String())
+	standard, _ := caller(a.mesh, "")
+	for _, q := range tries {
+		if !typeable(&q, len(a.mesh.Authentications) > 0) {
+			continue
+		}
+		q.Source, q.SourceIP, q.RemoteIP = as.Account.Principal(), as.IP, as.IP
+		q.Scheme, q.Host, q.Port, q.DestinationIP = "http", fmt.Sprintf("%s:%d", a.service.Name, a.port), a.port, a.service.VIP
+		r, err := q.Request(pathnorm.Base)
+		if err != nil {
+			continue
+		}
+		passes := true
+		for _, f := range chain {
+			passes = passes && (f.Enforced == nil || f.Enforced.Decide(r).Allowed)
+		}
+		if passes == allowed {
+			return &example{Query: q, as: as, named: as != standard && explicit == nil}
+		}
+	}
+	return nil
+}
+
+// typeable tells whether somebody would type a request, and whether curl sends it as it is.
+func typeable(q *query.Query, tokens bool) bool {
+	plain := q.Path != "" && !strings.ContainsAny(q.Path, "%\\#") && !strings.Contains(q.Path, "//") && !strings.Contains(q.Path, "/.")
+	return plain && q.Method != "" && strings.ToUpper(q.Method) == q.Method && q.Method != http.MethodHead && q.Method != http.MethodConnect &&
+		q.Metadata == nil && q.ServerName == "" && (q.Claims == nil || tokens)
+}
+
+// path is one that leads somewhere: of a service with routes, one that they have.
+func (a *asking) path() string {
+	for _, r := range a.mesh.Routes {
+		for _, p := range r.Parents {
+			if p.Namespace != a.service.Namespace || p.Name != a.service.Name {
+				continue
+			}
+			for _, rule := range r.Rules {
+				if len(rule.Matches) == 0 && rule.Fault == nil {
+					return "/hello"
+				}
+				for _, m := range rule.Matches {
+					if m.Path != nil && m.Path.Type != "RegularExpression" && len(m.Headers)+len(m.Query) == 0 && m.Method == "" && rule.Fault == nil {
+						return m.Path.Value
+					}
+				}
+			}
+		}
+	}
+	return "/hello"
+}

@@ -1,0 +1,99 @@
+package demo
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+)
+
+// explain says which policy let a request pass, or why none did. It asks package authz with the policies of the manifests and
+// the request as the client sent it; the verdict itself is the waypoint's.
+func explain(x *exchange) string {
+	mesh := x.mesh
+	rules, err := istio.Compile(mesh.Policies, targetOf(mesh, x.service))
+	if err != nil {
+		return err.Error()
+	}
+	chain, err := rules.Chain()
+	if err != nil {
+		return err.Error()
+	}
+	if len(chain) == 0 {
+		return "no policy applies to " + x.service.Name
+	}
+	req, err := x.request()
+	if err != nil {
+		return err.Error()
+	}
+	var b strings.Builder
+	for _, f := range chain {
+		if f.Enforced != nil {
+			d := f.Enforced.Explain(req)
+			writeExplanation(&b, d)
+			if !d.Decision.Allowed {
+				break
+			}
+		}
+		if f.Shadow != nil {
+			if d := f.Shadow.Decide(req); d.Policy != "" {
+				fmt.Fprintf(&b, "dry run: %s policy %s would match\n", f.Shadow.Action(), policyName(d.Policy))
+			}
+		}
+	}
+	return b.String()
+}
+
+// targetOf is what the waypoint decides for when a request is for a service.
+func targetOf(m *manifests.Mesh, s *manifests.Service) istio.Target {
+	return istio.Target{
+		Gateway: istio.Object{Namespace: m.Waypoint.Namespace, Name: m.Waypoint.Name},
+		Objects: []istio.Object{{Kind: "Service", Namespace: s.Namespace, Name: s.Name}},
+	}
+}
+
+func writeExplanation(b *strings.Builder, x authz.Explanation) {
+	d := x.Decision
+	switch {
+	case d.Policy != "" && d.Action == authz.Log:
+		fmt.Fprintf(b, "audited by %s\n", policyName(d.Policy))
+	case d.Policy != "" && d.Allowed:
+		fmt.Fprintf(b, "allowed by %s\n", policyName(d.Policy))
+	case d.Policy != "":
+		fmt.Fprintf(b, "denied by %s\n", policyName(d.Policy))
+	case !d.Allowed:
+		b.WriteString("no ALLOW policy matches:\n")
+		for _, p := range x.Policies {
+			for _, f := range p.Reasons {
+				fmt.Fprintf(b, "  %s: %s\n", policyName(p.Policy), f)
+			}
+		}
+	}
+}
+
+// policyName shortens ns[default]-policy[allow-get]-rule[0] to "allow-get rule 0".
+func policyName(key string) string {
+	src, ok := authz.ParseSource(key)
+	if !ok {
+		return key
+	}
+	return fmt.Sprintf("%s rule %d", src.Name, src.Rule)
+}
+
+// request is the exchange in authz's terms.
+func (x *exchange) request() (*authz.Request, error) {
+	q := query.Query{
+		Source: x.as.Account.Principal(), Method: x.method, Scheme: "http", Host: x.host, Path: x.uri, Claims: x.claims, Port: x.port,
+		DestinationIP: x.service.VIP, SourceIP: x.as.IP, RemoteIP: x.as.IP,
+	}
+	for name, values := range x.header {
+		for _, v := range values {
+			q.Headers = append(q.Headers, query.Header{Name: name, Value: v})
+		}
+	}
+	return q.Request(pathnorm.Base)
+}

@@ -1,0 +1,249 @@
+package demo
+
+import (
+	"bytes"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+)
+
+// ask sends a request through a demo that runs on manifests of a user's.
+func ask(t *testing.T, s *stack, method, path string, header map[string]string) (status int, body string) {
+	t.Helper()
+	r, err := http.NewRequestWithContext(t.Context(), method, "http://"+s.entry.addr()+path, http.NoBody)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, value := range header {
+		r.Header.Set(name, value)
+	}
+	client := http.Client{CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	resp, err := client.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = resp.Body.Close() }()
+	b, err := io.ReadAll(resp.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return resp.StatusCode, string(b)
+}
+
+func startOn(t *testing.T, o Options, files map[string]string) (s *stack, notes []string) {
+	t.Helper()
+	dir := t.TempDir()
+	o.Paths = []string{dir}
+	for name, text := range files {
+		name = filepath.Join(dir, name)
+		if err := os.MkdirAll(filepath.Dir(name), 0o750); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if len(files) == 0 {
+		o.Paths = nil
+	}
+	all, notes, err := readFiles(o.Paths)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if s, err = start(t.Context(), o, all); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(s.Close)
+	return s, notes
+}
+
+// A policy of one's own is enough: whom it names is made up.
+func TestPolicyAlone(t *testing.T) {
+	s, notes := startOn(t, options(&bytes.Buffer{}), map[string]string{"security/policy.yaml": `
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: read, namespace: shop}
+spec:
+  targetRefs: [{kind: Service, group: "", name: cart}]
+  rules: [{from: [{source: {principals: [cluster.local/ns/web/sa/front]}}], to: [{operation: {methods: [GET]}}]}]
+`})
+	for _, want := range []string{"Service shop/cart, port 80", "ServiceAccount web/front"} {
+		if !strings.Contains(strings.Join(notes, "\n"), want) {
+			t.Errorf("%q does not say %q", notes, want)
+		}
+	}
+	for _, c := range []struct {
+		method, as string
+		want       int
+	}{{"GET", "front", 200}, {"POST", "front", 403}, {"GET", "curl", 403}} {
+		if got, body := ask(t, s, c.method, "/", map[string]string{"x-demo-as": c.as}); got != c.want {
+			t.Errorf("%s as %s: %d %s, want %d", c.method, c.as, got, body, c.want)
+		}
+	}
+}
+
+// Tokens are the demo's, whoever issues them in the mesh.
+func TestTokens(t *testing.T) {
+	s, _ := startOn(t, options(&bytes.Buffer{}), map[string]string{"policy.yaml": `
+apiVersion: security.istio.io/v1
+kind: RequestAuthentication
+metadata: {name: users}
+spec:
+  targetRefs: [{kind: Service, group: "", name: helloworld}]
+  jwtRules: [{issuer: https://accounts.example, jwksUri: https://accounts.example/keys, audiences: [shop]}]
+---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: admins}
+spec:
+  targetRefs: [{kind: Service, group: "", name: helloworld}]
+  rules: [{when: [{key: "request.auth.claims[role]", values: [admin]}]}]
+`})
+	for claims, want := range map[string]int{`{"role":"admin"}`: 200, `{"role":"guest"}`: 403, `{"role":"admin","aud":"other"}`: 403, "": 403} {
+		header := map[string]string{"x-demo-to": "helloworld"}
+		if claims != "" {
+			header["x-demo-claims"] = claims
+		}
+		if got, body := ask(t, s, "GET", "/hello", header); got != want {
+			t.Errorf("%s: %d %s, want %d", claims, got, body, want)
+		}
+	}
+}
+
+func TestBackendOfOnesOwn(t *testing.T) {
+	mine := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "mine") }))
+	defer mine.Close()
+	o := options(&bytes.Buffer{})
+	o.Backends = map[string]string{"helloworld": strings.TrimPrefix(mine.URL, "http://")}
+	s, _ := startOn(t, o, map[string]string{"service.yaml": `
+apiVersion: v1
+kind: Service
+metadata: {name: wrong}
+spec: {selector: {app: helloworld}, ports: [{name: http, port: 80, targetPort: 81}]}
+`})
+	if status, body := ask(t, s, "GET", "/", map[string]string{"x-demo-to": "helloworld"}); status != 200 || body != "mine" {
+		t.Errorf("%d %s", status, body)
+	}
+	if status, body := ask(t, s, "GET", "/", map[string]string{"x-demo-to": "wrong"}); status != 503 {
+		t.Errorf("a targetPort that no container has: %d %s, want 503 as in a cluster", status, body)
+	}
+}
+
+// What a subfolder holds may have nothing to do with the demo.
+func TestSubfolderThatDoesNotFit(t *testing.T) {
+	dir := t.TempDir()
+	if err := Init(dir); err != nil {
+		t.Fatal(err)
+	}
+	if err := Init(dir); err == nil {
+		t.Error("files are overwritten")
+	}
+	if err := os.Mkdir(filepath.Join(dir, "old"), 0o750); err != nil {
+		t.Fatal(err)
+	}
+	text, err := os.ReadFile(filepath.Join(dir, "mesh.yaml")) //nolint:gosec // ours
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(dir, "old", "mesh.yaml"), text, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	files, notes, err := readFiles([]string{dir})
+	if err != nil || len(files) != 2 || !strings.Contains(notes[0], "duplicate definition") {
+		t.Errorf("%v, %d files, %q", err, len(files), notes)
+	}
+}
+
+// A VirtualService alone finds the demo's services, and its subsets their pods.
+func TestVirtualService(t *testing.T) {
+	s, _ := startOn(t, options(&bytes.Buffer{}), map[string]string{"routes.yaml": `
+apiVersion: networking.istio.io/v1
+kind: DestinationRule
+metadata: {name: versions}
+spec: {host: helloworld, subsets: [{name: old, labels: {version: v1}}, {name: new, labels: {version: v2}}]}
+---
+apiVersion: networking.istio.io/v1
+kind: VirtualService
+metadata: {name: canary}
+spec:
+  hosts: [helloworld]
+  http:
+  - {match: [{uri: {prefix: /broken}}], fault: {abort: {httpStatus: 418, percentage: {value: 100}}}, route: [{destination: {host: helloworld}}]}
+  - {match: [{uri: {exact: /old}}], redirect: {uri: /hello}}
+  - {match: [{uri: {exact: /said}}], directResponse: {status: 200, body: {string: said}}}
+  - {match: [{uri: {prefix: /api/}}], rewrite: {uri: /v2/}, route: [{destination: {host: helloworld, subset: new}}]}
+  - {match: [{headers: {x-canary: {exact: "yes"}}}], route: [{destination: {host: helloworld.default.svc.cluster.local, subset: new}}]}
+  - {route: [{destination: {host: helloworld, subset: old}}]}
+`})
+	for _, c := range []struct {
+		path, canary string
+		status       int
+		want         string
+	}{
+		{"/hello", "", 200, "version: v1"}, {"/hello", "yes", 200, "version: v2"}, {"/api/x", "", 200, "GET /v2/x"}, {"/said", "", 200, "said"},
+		{"/broken/x", "", 418, "fault filter abort"}, {"/old", "", 301, ""},
+	} {
+		for range 3 { // not by luck
+			if status, body := ask(t, s, "GET", c.path, map[string]string{"x-demo-to": "helloworld", "x-canary": c.canary}); status != c.status || !strings.Contains(body, c.want) {
+				t.Errorf("%s, canary %q: %d %s; want %d %s", c.path, c.canary, status, body, c.status, c.want)
+			}
+		}
+	}
+}
+
+// A port that speaks TLS is bytes to the waypoint, and policy by identity holds for it.
+func TestPortWithTLS(t *testing.T) {
+	s, _ := startOn(t, options(&bytes.Buffer{}), map[string]string{"service.yaml": `
+apiVersion: v1
+kind: Service
+metadata: {name: secure}
+spec: {selector: {app: helloworld}, ports: [{name: https, port: 443, targetPort: 5000}]}
+---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: admin-only}
+spec:
+  targetRefs: [{kind: Service, group: "", name: secure}]
+  rules: [{from: [{source: {principals: [cluster.local/ns/default/sa/admin]}}]}]
+`})
+	if status, body := ask(t, s, "GET", "/hello", map[string]string{"x-demo-as": "admin"}); status != 200 || !strings.Contains(body, "Hello version") {
+		t.Errorf("%d %s", status, body)
+	}
+	if status, body := ask(t, s, "GET", "/hello", nil); status != 502 { // there is no connection, and so no answer
+		t.Errorf("%d %s", status, body)
+	}
+}
+
+// Repeated -f flags add up, even if two files have the same name, and a file
+// that is covered twice is read once.
+func TestSeveralPaths(t *testing.T) {
+	dirs := []string{t.TempDir(), t.TempDir()}
+	for i, name := range []string{"first", "second"} {
+		policy := "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\nmetadata: {name: " + name + "}\n" +
+			"spec: {targetRefs: [{kind: Service, group: \"\", name: helloworld}], rules: [{}]}\n"
+		if err := os.WriteFile(filepath.Join(dirs[i], "policy.yaml"), []byte(policy), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	files, _, err := readFiles([]string{filepath.Join(dirs[0], "policy.yaml"), dirs[1], dirs[0]})
+	if err != nil {
+		t.Fatal(err)
+	}
+	mesh, err := manifests.Load(files)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var names []string
+	for _, p := range mesh.Policies {
+		names = append(names, p.Name)
+	}
+	if got := strings.Join(names, " "); got != "first second" {
+		t.Errorf("got policies %q, want first and second", got)
+	}
+}

@@ -1,0 +1,102 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"sync"
+
+	"github.com/gowaypoint/gowaypoint/internal/demo/ca"
+	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+	"github.com/gowaypoint/gowaypoint/internal/hboneclient"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+)
+
+// Client is the client node: it opens tunnels through the waypoint with the certificate of the pod that calls, as ztunnel
+// does. Each pod has connections of its own. It is safe for concurrent use.
+type Client struct {
+	ca      *ca.CA
+	network *Network
+
+	mu    sync.Mutex
+	conns map[key]*h2.Conn
+}
+
+type key struct {
+	source   manifests.Account
+	ip       netip.Addr
+	waypoint netip.AddrPort
+}
+
+// NewClient makes a client node.
+func NewClient(authority *ca.CA, network *Network) *Client {
+	return &Client{ca: authority, network: network, conns: map[key]*h2.Conn{}}
+}
+
+// Tunnel opens a CONNECT from a pod to a target (VIP:port) through the waypoint at an address, which has to prove an identity.
+func (c *Client) Tunnel(ctx context.Context, from *manifests.Pod, waypoint netip.AddrPort, identity, target string) (net.Conn, error) {
+	k := key{from.Account, from.IP, waypoint}
+	for try := 0; ; try++ {
+		conn, err := c.conn(ctx, k, identity)
+		if err != nil {
+			return nil, fmt.Errorf("cannot connect to the waypoint: %w", err)
+		}
+		stream, err := conn.Open()
+		if err != nil { // it ended, or has all the streams that it may have
+			c.forget(k, conn)
+			if try == 0 {
+				continue
+			}
+			return nil, err
+		}
+		headers := []header.Field{{Name: "forwarded", Value: fmt.Sprintf("for=%q", netip.AddrPortFrom(from.IP, 0))}}
+		t, err := hbone.Connect(ctx, stream, target, headers, false)
+		if err != nil {
+			return nil, err
+		}
+		return hbone.NetConn(t), nil
+	}
+}
+
+func (c *Client) conn(ctx context.Context, k key, identity string) (*h2.Conn, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if conn := c.conns[k]; conn != nil && conn.CanOpen() {
+		return conn, nil
+	}
+	cert, err := c.ca.Issue(k.source.Principal())
+	if err != nil {
+		return nil, err
+	}
+	raw, err := c.network.DialFrom(ctx, k.ip, k.waypoint.String())
+	if err != nil {
+		return nil, err
+	}
+	conn, err := hboneclient.Connect(ctx, raw, cert, c.ca.Pool(), identity)
+	if err != nil {
+		return nil, err
+	}
+	c.conns[k] = conn
+	return conn, nil
+}
+
+func (c *Client) forget(k key, conn *h2.Conn) {
+	c.mu.Lock()
+	if c.conns[k] == conn {
+		delete(c.conns, k)
+	}
+	c.mu.Unlock()
+}
+
+// Close ends all connections.
+func (c *Client) Close() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, conn := range c.conns {
+		conn.Close(nil)
+	}
+	clear(c.conns)
+}

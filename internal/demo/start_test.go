@@ -1,0 +1,184 @@
+package demo
+
+import (
+	"bytes"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
+)
+
+// Whoever asks while the demo starts waits for the answer, and does no harm.
+func TestAskedWhileItStarts(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	o := options(&bytes.Buffer{})
+	o.Listen = l.Addr().String()
+	if err := l.Close(); err != nil {
+		t.Fatal(err)
+	}
+	files, _, err := readFiles(nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range 5 {
+		answered := make(chan error, 1)
+		go func() {
+			for end := time.Now().Add(20 * time.Second); ; {
+				resp, err := http.Get("http://" + o.Listen + "/hello")
+				if err == nil {
+					_ = resp.Body.Close()
+					if resp.StatusCode != http.StatusOK {
+						err = fmt.Errorf("the first answer is %s", resp.Status)
+					}
+					answered <- err
+					return
+				}
+				if time.Now().After(end) { // until then nobody listens
+					answered <- err
+					return
+				}
+			}
+		}()
+		s, err := start(t.Context(), o, files)
+		if err != nil {
+			t.Fatal(err)
+		}
+		seen := s.lines.watch()
+		if err := <-answered; err != nil {
+			t.Error(err)
+		}
+		ask(t, s, "GET", "/hello", nil)
+		if why := explain(<-seen); !strings.Contains(why, "allowed by") {
+			t.Errorf("it is explained by %q", why)
+		}
+		s.Close()
+	}
+}
+
+// fromPages are the manifests that a page has its readers save.
+var fromPages = regexp.MustCompile("(?s)Save (?:this|it) as `([^`]+)`:\n\n```yaml\n(.*?)```")
+
+// Manifests are taken as they are for a cluster, and the greeting shows requests that they answer as it says.
+func TestManifestsOfACluster(t *testing.T) {
+	page, err := os.ReadFile(root + "docs/getting-started/kubernetes.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	started := map[string]string{}
+	for _, m := range fromPages.FindAllStringSubmatch(string(page), -1) {
+		started[m[1]] = m[2]
+	}
+	// The page binds the waypoint with kubectl, so the demo supplies its own.
+	delete(started, "waypoint.yaml")
+	if len(started) != 2 {
+		t.Fatalf("the page has %d files", len(started))
+	}
+	for name, c := range map[string]struct {
+		files map[string]string
+		want  []string // lines of the greeting
+	}{
+		"the demo's own":                     {nil, []string{"allowed +curl http", "denied +curl -X POST http", "as another service account +curl -H 'x-demo-as: default/admin'"}},
+		"docs/getting-started/kubernetes.md": {started, []string{"service +cart.shop", "allowed +curl http", "denied +curl -X POST"}},
+		"its Service alone":                  {map[string]string{"shop.yaml": started["shop.yaml"]}, []string{"service +cart.shop"}},
+		"a policy for a Gateway by its name": {map[string]string{"gateway.yaml": `
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {name: writers, namespace: shop}
+spec:
+  targetRefs: [{kind: Gateway, group: gateway.networking.k8s.io, name: edge}]
+  rules: [{from: [{source: {principals: [cluster.local/ns/web/sa/front]}}], to: [{operation: {methods: [PUT], paths: [/orders/*]}}]}]
+`}, []string{"waypoint shop/edge is ready", "allowed +curl -X PUT -H 'x-demo-as: web/front'"}},
+		"what kubectl get prints": {map[string]string{"all.json": `{"apiVersion": "v1", "kind": "List", "items": [
+  {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings", "namespace": "shop"}, "data": {"a": "b"}},
+  {"apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "db", "namespace": "shop", "generation": 1}, "spec": {"serviceName": "db", "replicas": 1,
+    "selector": {"matchLabels": {"app": "db"}}, "template": {"metadata": {"labels": {"app": "db"}}, "spec": {"initContainers": [], "containers": [{"name": "db", "image": "x"}]}}}, "status": {}},
+  {"apiVersion": "v1", "kind": "Service", "metadata": {"name": "db", "namespace": "shop", "labels": {"istio.io/use-waypoint": "waypoint"}},
+    "spec": {"type": "NodePort", "clusterIP": "10.96.3.4", "clusterIPs": ["10.96.3.4"], "selector": {"app": "db"}, "ports": [{"name": "http", "port": 80, "nodePort": 30080}, {"name": "dns", "port": 53, "protocol": "UDP"}]}}]}`},
+			[]string{"service +db.shop +10.96.3.4 :80 ", "allowed +curl http"}},
+		"a mesh with a route": {map[string]string{"route.yaml": `
+apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: api, namespace: shop}
+spec:
+  parentRefs: [{group: "", kind: Service, name: cart}]
+  rules: [{matches: [{path: {type: PathPrefix, value: /api}}], backendRefs: [{name: cart, port: 80}]}]
+`}, []string{"allowed +curl http://[^ ]*/api"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, _ := startOn(t, options(&bytes.Buffer{}), c.files)
+			var out bytes.Buffer
+			s.greet(&out)
+			for _, want := range c.want {
+				if !regexp.MustCompile(want).MatchString(out.String()) {
+					t.Errorf("the greeting has no %q", want)
+				}
+			}
+			requests := 0
+			for _, m := range regexp.MustCompile(`(?m)^ {11}(\w.*?) +curl (.*)$`).FindAllStringSubmatch(out.String(), -1) {
+				requests++
+				want := http.StatusOK
+				if m[1] == "denied" {
+					want = http.StatusForbidden
+				}
+				method, path, header := typed(m[2], s.entry.addr())
+				if got, body := ask(t, s, method, path, header); got != want {
+					t.Errorf("curl %s: %d %s, want %d", m[2], got, body, want)
+				}
+			}
+			if requests == 0 || t.Failed() {
+				t.Errorf("%d requests in:\n%s", requests, out.String())
+			}
+		})
+	}
+}
+
+// typed reads what follows curl on a line.
+func typed(line, address string) (method, path string, header map[string]string) {
+	method, header = http.MethodGet, map[string]string{}
+	words := regexp.MustCompile(`'[^']*'|\S+`).FindAllString(line, -1)
+	for i := 0; i < len(words); i++ {
+		word := strings.Trim(words[i], "'")
+		switch word {
+		case "-X":
+			i++
+			method = words[i]
+		case "-H":
+			i++
+			name, value, _ := strings.Cut(strings.Trim(words[i], "'"), ": ")
+			header[name] = value
+		default:
+			path = strings.TrimPrefix(word, "http://"+address)
+		}
+	}
+	return method, path, header
+}
+
+// Of the user's Services, and not the demo's, is the one that is asked when none is named.
+func TestFirstServiceIsTheUsers(t *testing.T) {
+	files, _ := manifests.Complete([]manifests.File{{Name: "own.yaml", Data: []byte("apiVersion: v1\nkind: Service\nmetadata: {name: zoo, namespace: zoo}\nspec: {ports: [{port: 80}]}\n")}}, mustEmbedded(t))
+	mesh, err := manifests.Load(files)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if s, _, err := destination(mesh, ""); err != nil || s.Name != "zoo" {
+		t.Errorf("%v %v", s, err)
+	}
+}
+
+func mustEmbedded(t *testing.T) []manifests.File {
+	t.Helper()
+	files, err := embeddedFiles("default")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files
+}
