@@ -108,7 +108,7 @@ PROGRAMS ?= 1000
 
 luajit: ## compares generated Lua programs with LuaJIT, which it installs if run as root; PROGRAMS=n for more, SEED=n for others
 	command -v luajit || { apt-get update -q && apt-get install -qy --no-install-recommends luajit; }
-	go test -tags $(TAG),luajit -count=1 -timeout 2h -run SameAsLuaJIT ./waypoint/filter/lua/vm -programs $(PROGRAMS) -seed $(SEED)
+	go test -tags $(TAG),luajit -count=1 -timeout 2h -run SameAsLuaJIT ./waypoint/filters/lua/vm -programs $(PROGRAMS) -seed $(SEED)
 
 mutants: ## plants faults in the code, and tells those that no test notices; SEED=n for others; ARGS=-alone takes minutes
 	@# A fault may make a test take all the memory that there is: hence the limit, in KiB.

@@ -7,11 +7,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -20,7 +20,7 @@ import (
 // What the admin port shows of a running server: with Ready and StartDrain, these make it an admin.Proxy.
 
 // Program returns the configuration in force.
-func (s *Server) Program() *program.Program { return s.inForce.Load() }
+func (s *Server) Program() *compiled.Program { return s.inForce.Load() }
 
 // Report returns the census of the configuration in force.
 func (s *Server) Report() *config.Report { return s.updates.Report() }

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
@@ -64,7 +64,7 @@ func (n *node) http() *http.Client {
 // One client whose connections are worn out again and again loses nothing, neither small requests nor a long one that has seen many
 // of them end; and two replicas share its load, although it never has more than one connection that it uses.
 func TestConnectionsMoveOn(t *testing.T) {
-	for name, life := range map[string]program.ConnectionLife{
+	for name, life := range map[string]compiled.ConnectionLife{
 		"by number": {Requests: 20, Jitter: 50},
 		"by age":    {Duration: 50 * time.Millisecond, Jitter: 50},
 	} {
@@ -165,7 +165,7 @@ func TestConnectionLifeFromXDS(t *testing.T) {
 	}
 	m := sampleMesh(t, withoutPolicy)
 	m.helloPods()
-	m.life = program.ConnectionLife{Requests: 1}
+	m.life = compiled.ConnectionLife{Requests: 1}
 	m.editListener("connect_terminate", options(func(o *corev3.HttpProtocolOptions) {
 		o.MaxRequestsPerConnection = wrapperspb.UInt32(5)
 	}))

@@ -219,7 +219,7 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 					return fmt.Errorf("%d requests are active, and %d bytes are queued", active, queued)
 				}
 				return noGoroutinesIn(
-					"waypoint/exchange.", "filter/extproc.", "filter/lua.", "filter/wasm.(*passage)", "extension.(*call)")
+					"waypoint/exchange.", "filters/extproc.", "filters/lua.", "filters/wasm.(*passage)", "extension.(*call)")
 			})
 		})
 	}

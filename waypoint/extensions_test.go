@@ -161,7 +161,7 @@ func wasmFilter(name string, code *corev3.AsyncDataSource) *wasmhttpv3.Wasm {
 
 func moduleFile(name string) *corev3.AsyncDataSource {
 	return &corev3.AsyncDataSource{Specifier: &corev3.AsyncDataSource_Local{Local: &corev3.DataSource{
-		Specifier: &corev3.DataSource_Filename{Filename: "filter/wasm/testdata/" + name},
+		Specifier: &corev3.DataSource_Filename{Filename: "filters/wasm/testdata/" + name},
 	}}}
 }
 
@@ -169,7 +169,7 @@ func moduleFile(name string) *corev3.AsyncDataSource {
 // requested, and then waits until release is closed.
 func stalledModules(t *testing.T) (url string, requested, release chan struct{}) {
 	t.Helper()
-	module, err := os.ReadFile("filter/wasm/testdata/plugin.wasm")
+	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	must(t, err)
 	requested, release = make(chan struct{}, 10), make(chan struct{})
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -146,7 +146,7 @@ func TestExternalProcessor(t *testing.T) {
 			if got := strings.TrimSpace(fmt.Sprint(resp.StatusCode, " ", string(body))); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
-			eventually(t, "the end of the conversation", func() error { return noGoroutinesIn("filter/extproc.") })
+			eventually(t, "the end of the conversation", func() error { return noGoroutinesIn("filters/extproc.") })
 		})
 	}
 }

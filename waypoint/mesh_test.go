@@ -28,12 +28,12 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/extend"
 	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	_ "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -64,7 +64,7 @@ type mesh struct {
 
 	extensions   []extend.Extension // see Config.Extensions
 	baggage      string             // what pods answer a CONNECT with
-	life         program.ConnectionLife
+	life         compiled.ConnectionLife
 	drainTime    time.Duration // see Config.DrainTime
 	windowBudget int64         // see Config.WindowBudget
 	// beforeCertificate runs, beside the waypoint, before that gets its certificate; nil: it has one from the start.

@@ -18,7 +18,7 @@ import (
 // While one Service waits for a Wasm module, it keeps its previous
 // configuration, and a policy for another port takes effect.
 func TestModuleDelaysOnlyItsService(t *testing.T) {
-	module, err := os.ReadFile("filter/wasm/testdata/plugin.wasm")
+	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	must(t, err)
 	requested, release := make(chan struct{}, 10), make(chan struct{})
 	modules := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

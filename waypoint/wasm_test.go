@@ -65,7 +65,7 @@ func TestStartWithoutTheRegistry(t *testing.T) {
 
 // A plugin holds from the push on that brings it, on open connections too. While its next version is being fetched the last one serves, and nothing is refused.
 func TestPluginIsPushed(t *testing.T) {
-	module, err := os.ReadFile("filter/wasm/testdata/plugin.wasm")
+	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	must(t, err)
 	fetched := make(chan struct{})
 	modules := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -114,7 +114,7 @@ func TestPluginIsPushed(t *testing.T) {
 // A plugin is added to a service that is being served, and its module takes longer than istiod may for anything. Nobody is refused meanwhile.
 func TestNewPluginTakesItsTime(t *testing.T) {
 	t.Parallel() // it waits
-	module, err := os.ReadFile("filter/wasm/testdata/plugin.wasm")
+	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
 	must(t, err)
 	modules := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		time.Sleep(6 * time.Second)

@@ -6,9 +6,9 @@ import (
 	"sync"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
-	"github.com/gowaypoint/gowaypoint/waypoint/filter/peermetadata"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/peermetadata"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 	"github.com/gowaypoint/gowaypoint/xdsclient/wds"
 )
@@ -46,7 +46,7 @@ func (t *workloads) byAddr(a netip.Addr) *telemetry.Peer {
 
 // of finds the workload of an endpoint: by its address, unless that is a gateway's into another network; else by what the proxy there told,
 // or istiod beside the address.
-func (t *workloads) of(ep *program.Endpoint, told *hbone.Told) *telemetry.Peer {
+func (t *workloads) of(ep *compiled.Endpoint, told *hbone.Told) *telemetry.Peer {
 	if !ep.Remote {
 		if peer := t.byAddr(ep.Address.Addr()); peer != nil {
 			return peer

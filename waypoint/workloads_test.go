@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/xdsclient/wds"
 )
 
@@ -18,21 +18,21 @@ func TestPeerOfEndpoint(t *testing.T) {
 	table.Update([]*wds.Workload{{UID: "a", WorkloadName: "cart", CanonicalName: "cart", CanonicalRevision: "v1", Addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")}}}, nil)
 	known, stranger := netip.MustParseAddrPort("10.0.0.1:80"), netip.MustParseAddrPort("10.0.0.2:80")
 	for name, c := range map[string]struct {
-		ep   program.Endpoint
+		ep   compiled.Endpoint
 		told *hbone.Told
 		want *telemetry.Peer
 	}{
-		"by address":          {ep: program.Endpoint{Address: known, Workload: "x;y;z;;c"}, want: &telemetry.Peer{Workload: "cart", CanonicalService: "cart"}},
-		"by metadata":         {ep: program.Endpoint{Address: stranger, Workload: "cart-v2;shop;cart;v2;west"}, want: &telemetry.Peer{Workload: "cart-v2", Namespace: "shop", CanonicalService: "cart", CanonicalRevision: "v2", Cluster: "west"}},
-		"revision left out":   {ep: program.Endpoint{Address: stranger, Workload: "cart;shop;cart;;west"}, want: &telemetry.Peer{Workload: "cart", CanonicalService: "cart", CanonicalRevision: "latest"}},
-		"a gateway's address": {ep: program.Endpoint{Address: known, Remote: true, Workload: ";;;;east"}, want: &telemetry.Peer{Cluster: "east"}},
-		"a gateway, no more":  {ep: program.Endpoint{Address: known, Remote: true}},
-		"told, and known":     {ep: program.Endpoint{Address: known}, told: &hbone.Told{Baggage: "app.name=x"}, want: &telemetry.Peer{Workload: "cart", CanonicalService: "cart"}},
-		"told by the far end": {ep: program.Endpoint{Address: known, Remote: true, Workload: ";;;;east"},
+		"by address":          {ep: compiled.Endpoint{Address: known, Workload: "x;y;z;;c"}, want: &telemetry.Peer{Workload: "cart", CanonicalService: "cart"}},
+		"by metadata":         {ep: compiled.Endpoint{Address: stranger, Workload: "cart-v2;shop;cart;v2;west"}, want: &telemetry.Peer{Workload: "cart-v2", Namespace: "shop", CanonicalService: "cart", CanonicalRevision: "v2", Cluster: "west"}},
+		"revision left out":   {ep: compiled.Endpoint{Address: stranger, Workload: "cart;shop;cart;;west"}, want: &telemetry.Peer{Workload: "cart", CanonicalService: "cart", CanonicalRevision: "latest"}},
+		"a gateway's address": {ep: compiled.Endpoint{Address: known, Remote: true, Workload: ";;;;east"}, want: &telemetry.Peer{Cluster: "east"}},
+		"a gateway, no more":  {ep: compiled.Endpoint{Address: known, Remote: true}},
+		"told, and known":     {ep: compiled.Endpoint{Address: known}, told: &hbone.Told{Baggage: "app.name=x"}, want: &telemetry.Peer{Workload: "cart", CanonicalService: "cart"}},
+		"told by the far end": {ep: compiled.Endpoint{Address: known, Remote: true, Workload: ";;;;east"},
 			told: &hbone.Told{Baggage: "k8s.cluster.name=east,k8s.pod.name=p,app.name=x", Identity: "spiffe://x"},
 			want: &telemetry.Peer{Cluster: "east", Workload: "p", Type: "pod", App: "x", CanonicalService: "x", Identity: "spiffe://x"}},
-		"told nothing":   {ep: program.Endpoint{Address: known, Remote: true, Workload: ";;;;east"}, told: &hbone.Told{Baggage: "user=x"}, want: &telemetry.Peer{Cluster: "east"}},
-		"other metadata": {ep: program.Endpoint{Address: stranger, Workload: "cart"}},
+		"told nothing":   {ep: compiled.Endpoint{Address: known, Remote: true, Workload: ";;;;east"}, told: &hbone.Told{Baggage: "user=x"}, want: &telemetry.Peer{Cluster: "east"}},
+		"other metadata": {ep: compiled.Endpoint{Address: stranger, Workload: "cart"}},
 		"a name":         {},
 	} {
 		got := p.of(&c.ep, c.told)

@@ -37,7 +37,7 @@ func growthLines() []growthLine {
 		{"endpoints: time to validate and compile a change to one", config, "BenchmarkOneOfManyEndpoints", "cpu-ms/op"},
 		{"endpoints: time to activate a change to one", cluster, "BenchmarkOneEndpointChanges", "ns/op"},
 		{"client-service pairs: time to record a request's metrics", "./telemetry/metrics", "BenchmarkPairs", "ns/op"},
-		{"per-connection rate limits, of which one applies: memory for a connection's first request", "./waypoint/filter/localratelimit", "BenchmarkNewConnection", "B/op"},
+		{"per-connection rate limits, of which one applies: memory for a connection's first request", "./waypoint/filters/localratelimit", "BenchmarkNewConnection", "B/op"},
 	}
 }
 

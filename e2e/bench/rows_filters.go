@@ -97,7 +97,7 @@ func useWasm(ctx context.Context, e *extension) error {
 	e.backend.Want("x-a: added")
 	e.add("wasm.v3.Wasm", map[string]any{"config": map[string]any{"name": "plugin", "vm_config": map[string]any{
 		"runtime": "envoy.wasm.runtime.v8",
-		"code":    map[string]any{"local": map[string]any{"filename": filepath.Join(root, "waypoint/filter/wasm/testdata/plugin.wasm")}},
+		"code":    map[string]any{"local": map[string]any{"filename": filepath.Join(root, "waypoint/filters/wasm/testdata/plugin.wasm")}},
 	}}})
 	return nil
 }

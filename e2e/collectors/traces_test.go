@@ -24,7 +24,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
-	"github.com/gowaypoint/gowaypoint/waypoint/fields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
 // service is an application's server.
@@ -152,7 +152,7 @@ func TestTraceJoins(t *testing.T) {
 		})
 	}
 	for _, e := range m.Server.Report().Entries {
-		if e.Class == fields.Refused {
+		if e.Class == xdsfields.Refused {
 			t.Errorf("%s is refused: %s", e.Path, e.Why)
 		}
 	}

@@ -44,7 +44,7 @@ func privateRegistry(t *testing.T) string {
 		images.ServeHTTP(w, r)
 	}))
 	t.Cleanup(server.Close)
-	module, err := os.ReadFile("../../waypoint/filter/wasm/testdata/plugin.wasm")
+	module, err := os.ReadFile("../../waypoint/filters/wasm/testdata/plugin.wasm")
 	must(t, err)
 	var layer bytes.Buffer
 	z := gzip.NewWriter(&layer)

@@ -73,7 +73,7 @@ func service(w http.ResponseWriter, r *http.Request) {
 func language(t *testing.T) (cases []scriptCase) {
 	t.Helper()
 	read := func(name string) string {
-		text, err := os.ReadFile("../../waypoint/filter/lua/testdata/" + name)
+		text, err := os.ReadFile("../../waypoint/filters/lua/testdata/" + name)
 		if err != nil {
 			t.Fatal(err)
 		}

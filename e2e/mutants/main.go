@@ -29,7 +29,7 @@ import (
 
 // groups are the packages that faults are planted in.
 var groups = map[string][]string{
-	"access": {"authz", "authz/rbac", "authz/istio", "authz/httpauthz", "authz/grpcauthz", "waypoint/filter/rbac", "waypoint/filter/jwtauthn", "waypoint/filter/extauthz",
+	"access": {"authz", "authz/rbac", "authz/istio", "authz/httpauthz", "authz/grpcauthz", "waypoint/filters/rbac", "waypoint/filters/jwtauthn", "waypoint/filters/extauthz",
 		"waypoint/identity"},
 	"path": {"waypoint/exchange", "waypoint/route", "waypoint/cluster", "waypoint/h1", "waypoint/h2", "waypoint/hbone", "waypoint/tcpproxy"},
 }

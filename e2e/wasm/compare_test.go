@@ -28,7 +28,7 @@ func TestMain(m *testing.M) { beside.Main(m) }
 
 type object = map[string]any
 
-const plugin = "../../waypoint/filter/wasm/testdata/plugin.wasm"
+const plugin = "../../waypoint/filters/wasm/testdata/plugin.wasm"
 
 // configure adds a plugin before the router.
 func configure(t testing.TB, r *mesh.Resources, service, health, module string) {

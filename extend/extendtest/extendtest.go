@@ -21,11 +21,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/extend"
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/exchange"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/filter/extension"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/extension"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 
@@ -59,17 +59,17 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 	if err != nil {
 		t.Fatal(err)
 	}
-	w := &world{chain: &program.Chain{HTTP: &program.HTTP{
-		Routes: routes, Filters: []program.Filter{program.NewFilter(f)}, MaxRequestHeaders: 100, MaxRequestHeaderBytes: 60 << 10, ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH,
+	w := &world{chain: &compiled.Chain{HTTP: &compiled.HTTP{
+		Routes: routes, Filters: []compiled.Filter{compiled.NewFilter(f)}, MaxRequestHeaders: 100, MaxRequestHeaderBytes: 60 << 10, ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH,
 		SuppressEnvoyHeaders: true,
 	}}, server: &http.Server{Handler: endpoint}} //nolint:gosec // its client is ours
 	clusters := cluster.NewManager(cluster.Options{Dialer: w})
 	const many = 1 << 30
-	clusters.Update(&program.Program{Clusters: map[string]*program.Cluster{"endpoint": {
-		Name: "endpoint", Limits: program.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
-		Endpoints: []*program.Endpoint{{Key: "endpoint", Display: "endpoint", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1, Hops: []program.Hop{{Dial: "10.0.0.1:80"}}}},
+	clusters.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"endpoint": {
+		Name: "endpoint", Limits: compiled.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
+		Endpoints: []*compiled.Endpoint{{Key: "endpoint", Display: "endpoint", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1, Hops: []compiled.Hop{{Dial: "10.0.0.1:80"}}}},
 	}}})
-	w.env = &exchange.Env{Clusters: clusters, Logger: slog.New(slog.DiscardHandler), Peer: func(*program.Endpoint, *hbone.Told) *telemetry.Peer { return nil }}
+	w.env = &exchange.Env{Clusters: clusters, Logger: slog.New(slog.DiscardHandler), Peer: func(*compiled.Endpoint, *hbone.Told) *telemetry.Peer { return nil }}
 	t.Cleanup(func() {
 		clusters.Close()
 		_ = w.server.Close()
@@ -80,17 +80,17 @@ func Handler(t testing.TB, e extend.Extension, config string, endpoint http.Hand
 
 // world is a waypoint with one chain and one endpoint.
 type world struct {
-	chain   *program.Chain
+	chain   *compiled.Chain
 	env     *exchange.Env
 	server  *http.Server
 	serving sync.WaitGroup
 }
 
 // Now implements [exchange.Chains].
-func (w *world) Now() *program.Chain { return w.chain }
+func (w *world) Now() *compiled.Chain { return w.chain }
 
 // Current implements [exchange.Chains].
-func (w *world) Current() (*program.Chain, recheck.Result) { return w.chain, recheck.Result{} }
+func (w *world) Current() (*compiled.Chain, recheck.Result) { return w.chain, recheck.Result{} }
 
 // DialContext connects to the endpoint.
 func (w *world) DialContext(context.Context, string, string) (net.Conn, error) {

@@ -27,7 +27,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
-	"github.com/gowaypoint/gowaypoint/waypoint/filter/compressor/brotli"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/compressor/brotli"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )

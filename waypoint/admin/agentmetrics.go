@@ -5,37 +5,37 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/figures"
+	"github.com/gowaypoint/gowaypoint/waypoint/promfunc"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
 // agentMetrics is what pilot-agent says of itself on 15020; the registry adds the prefix istio_agent_.
-func (s *Server) agentMetrics() []figures.Figure {
+func (s *Server) agentMetrics() []promfunc.Figure {
 	xds := func(of func(xdsclient.Status) uint64) func() uint64 {
 		return func() uint64 { return of(s.src.XDS().Status()) }
 	}
-	return []figures.Figure{
-		{Name: "startup_duration_seconds", Help: "The time from the process starting to being marked ready.", Type: prometheus.GaugeValue, Values: func(show figures.Show) {
+	return []promfunc.Figure{
+		{Name: "startup_duration_seconds", Help: "The time from the process starting to being marked ready.", Type: prometheus.GaugeValue, Values: func(show promfunc.Show) {
 			if took := s.startup.Load(); took != nil {
 				show(took.Seconds())
 			}
 		}},
 		{Name: "cert_expiry_seconds", Help: "The time remaining, in seconds, before the certificate chain will expire. A negative value indicates the cert is expired.",
 			Labels: []string{"resource_name"}, Type: prometheus.GaugeValue, Values: s.certificateExpiry},
-		figures.Counter("istiod_connection_failures", xds(func(st xdsclient.Status) uint64 { return st.Failures }), "The total number of connection failures to Istiod."),
+		promfunc.Counter("istiod_connection_failures", xds(func(st xdsclient.Status) uint64 { return st.Failures }), "The total number of connection failures to Istiod."),
 		{Name: "istiod_connection_terminations", Help: "The total number of connections to Istiod that ended.", Labels: []string{"type"}, Type: prometheus.CounterValue,
-			Values: func(show figures.Show) {
+			Values: func(show promfunc.Show) {
 				st := s.src.XDS().Status()
 				show(float64(st.Cancelled), "cancelled")
 				show(float64(st.Broken), "error")
 			}},
-		figures.Counter("xds_proxy_requests", xds(func(st xdsclient.Status) uint64 { return st.Requests }), "The total number of xDS requests sent."),
-		figures.Counter("xds_proxy_responses", xds(func(st xdsclient.Status) uint64 { return st.Responses }), "The total number of xDS responses received."),
+		promfunc.Counter("xds_proxy_requests", xds(func(st xdsclient.Status) uint64 { return st.Requests }), "The total number of xDS requests sent."),
+		promfunc.Counter("xds_proxy_responses", xds(func(st xdsclient.Status) uint64 { return st.Responses }), "The total number of xDS responses received."),
 	}
 }
 
 // certificateExpiry shows when the first certificate of each secret ends.
-func (s *Server) certificateExpiry(show figures.Show) {
+func (s *Server) certificateExpiry(show promfunc.Show) {
 	for _, sec := range s.src.Secrets().Secrets() {
 		if end, ok := sec.Expiry(); ok {
 			show(time.Until(end).Seconds(), sec.Name)

@@ -8,8 +8,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
-	"github.com/gowaypoint/gowaypoint/waypoint/fields"
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
 // censusPage answers /census: what is set in the configuration in force and not honoured, parts that serve nobody, remarks, and
@@ -41,7 +41,7 @@ func (s *Server) census() *census {
 		Notes: append([]config.Note{}, rep.Notes...), Settings: slices.Concat([]bootstrap.Report{}, s.src.Settings, s.inclusion.without(s.src.Registry().Stats, s.clusterStats)),
 	}
 	for class, n := range rep.Counts {
-		c.Counts[fields.Class(class).String()] = n //nolint:gosec // an index of a short array
+		c.Counts[xdsfields.Class(class).String()] = n //nolint:gosec // an index of a short array
 	}
 	for _, p := range s.src.Problems().Now() {
 		switch part := (config.Refusal{Resource: p.Affects, Reason: p.Reason}); p.Kind {
@@ -58,7 +58,7 @@ func (c *census) write(w http.ResponseWriter) {
 	t := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	line := func(format string, args ...any) { _, _ = fmt.Fprintf(t, format+"\n", args...) }
 	line("fields set in the active configuration, by level of support (class):")
-	for class := fields.Honoured; class <= fields.Refused; class++ {
+	for class := xdsfields.Honoured; class <= xdsfields.Refused; class++ {
 		line("  %s\t%d", class, c.Counts[class.String()])
 	}
 	line("\nunsupported or ignored fields: %d", len(c.Fields))

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // clustersPage answers /clusters: lines of <cluster>::<endpoint>::<what>::<value>, or envoy.admin.v3.Clusters with ?format=json.
@@ -86,13 +86,13 @@ func writeCluster(w *bufio.Writer, c *cluster.Cluster) {
 const healthy = "healthy"
 
 // edsHealth has Envoy's words for what istiod says of an endpoint that is not healthy.
-var edsHealth = map[program.Health]struct {
+var edsHealth = map[compiled.Health]struct {
 	flag   string
 	status corev3.HealthStatus
 }{
-	program.Unhealthy: {"/failed_eds_health", corev3.HealthStatus_UNHEALTHY},
-	program.Draining:  {"/eds_status_draining", corev3.HealthStatus_DRAINING},
-	program.Degraded:  {"/degraded_eds_health", corev3.HealthStatus_DEGRADED},
+	compiled.Unhealthy: {"/failed_eds_health", corev3.HealthStatus_UNHEALTHY},
+	compiled.Draining:  {"/eds_status_draining", corev3.HealthStatus_DRAINING},
+	compiled.Degraded:  {"/degraded_eds_health", corev3.HealthStatus_DEGRADED},
 }
 
 // healthFlags says in Envoy's words why an endpoint is not used. A silent one is like one whose health checks get no answer in time.

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/figures"
+	"github.com/gowaypoint/gowaypoint/waypoint/promfunc"
 )
 
 // Options are the addresses, as for net.Listen; "" leaves a port out, and port 0 takes any.
@@ -61,7 +61,7 @@ func New(src Sources, o Options) *Server {
 	s.prometheus = port{name: "prometheus", address: o.PrometheusAddr, server: newHTTPServer(s.prometheusHandler(), s.log)}
 	s.registerStats()
 	s.registerIncluded()
-	src.Registry().Agent.MustRegister(figures.NewTable("", s.agentMetrics()))
+	src.Registry().Agent.MustRegister(promfunc.NewTable("", s.agentMetrics()))
 	return s
 }
 

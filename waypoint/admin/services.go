@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // service is an element of /services; its JSON names are an interface.
@@ -56,7 +56,7 @@ func (s *Server) servicesPage(w http.ResponseWriter, r *http.Request) {
 			v.addEndpoints(c, only != "")
 		}
 	}
-	p.EachChain(func(c *program.Chain) {
+	p.EachChain(func(c *compiled.Chain) {
 		if v := of(c.Name); v != nil {
 			v.addChain(c, only != "")
 		}
@@ -94,7 +94,7 @@ func (v *service) addEndpoints(c *cluster.Cluster, details bool) {
 	}
 }
 
-func (v *service) addChain(c *program.Chain, details bool) {
+func (v *service) addChain(c *compiled.Chain, details bool) {
 	if c.Refused != nil {
 		v.Refused = append(v.Refused, c.Refused.Error())
 	}

@@ -8,11 +8,11 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -29,7 +29,7 @@ type Proxy interface {
 	Registry() *metrics.Registry
 
 	// Program is the configuration in force, and Report its census.
-	Program() *program.Program
+	Program() *compiled.Program
 	Report() *config.Report
 	// Problems are what is wrong with the server itself, Failures what has failed and why. Tap shows requests as they end.
 	Problems() *problems.List

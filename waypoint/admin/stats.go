@@ -7,7 +7,7 @@ import (
 
 	adminv3 "github.com/envoyproxy/go-control-plane/envoy/admin/v3"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/figures"
+	"github.com/gowaypoint/gowaypoint/waypoint/promfunc"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -66,7 +66,7 @@ func (s *Server) registerStats() {
 	gauge("workload_discovery.total", func() uint64 { return positive(int64(s.src.Workloads())) })
 }
 
-func truth(b bool) uint64 { return uint64(figures.Truth(b)) }
+func truth(b bool) uint64 { return uint64(promfunc.Truth(b)) }
 
 // versionNumber is Envoy's: the first six hexadecimal digits of the revision as a number; 0 if they are none.
 func versionNumber(revision string) uint64 {

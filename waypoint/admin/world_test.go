@@ -39,13 +39,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
-	_ "github.com/gowaypoint/gowaypoint/waypoint/filter/builtin" // the messages of filters, as the program links them
+	_ "github.com/gowaypoint/gowaypoint/waypoint/filters/builtin" // the messages of filters, as the program links them
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -170,8 +170,8 @@ func (p *proxy) Draining() bool               { return p.draining.Load() }
 func (p *proxy) StartDrain(skipExit bool)     { p.drained <- skipExit }
 func (p *proxy) ReopenLogs() error            { return <-p.reopened }
 
-func (p *proxy) Program() *program.Program {
-	return &program.Program{Listeners: []*program.Listener{{
+func (p *proxy) Program() *compiled.Program {
+	return &compiled.Program{Listeners: []*compiled.Listener{{
 		Name: "connect_terminate", Addresses: []netip.AddrPort{netip.MustParseAddrPort("0.0.0.0:15008"), netip.MustParseAddrPort("[::]:15008")},
 	}}}
 }

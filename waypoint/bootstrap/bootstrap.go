@@ -17,8 +17,8 @@ import (
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 	meshv1 "istio.io/api/mesh/v1alpha1"
 )
@@ -72,13 +72,13 @@ type Bootstrap struct {
 	QuietFailures bool
 	// Life is that of HBONE connections (GOWAYPOINT_MAX_CONNECTION_AGE, _MAX_CONNECTION_STREAMS and _CONNECTION_JITTER, from the
 	// same places): see waypoint.Config.Life.
-	Life program.ConnectionLife
+	Life compiled.ConnectionLife
 	// MaxConnections is how many connections clients may have open; 0: any number. From ProxyConfig's
 	// connectionSettings.globalDownstreamConnectionLimit, else ISTIO_META_GLOBAL_DOWNSTREAM_MAX_CONNECTIONS, else the runtime value
 	// overload.global_downstream_max_connections. See waypoint.Config.MaxConnections.
 	MaxConnections int
 	// Gateways (GOWAYPOINT_TRUSTED_GATEWAYS, from the same places; separated by commas): see waypoint.Config.Gateways.
-	Gateways program.Identities
+	Gateways compiled.Identities
 	// AllowedNames (GOWAYPOINT_DYNAMIC_DNS_ALLOW, from the same places) and NodeIP (HOST_IP, not valid if it is not set) are for
 	// waypoint.Config.Reach.
 	AllowedNames []netip.Prefix

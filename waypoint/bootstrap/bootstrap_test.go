@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"google.golang.org/protobuf/encoding/protojson"
 	meshv1 "istio.io/api/mesh/v1alpha1"
 )
@@ -190,14 +190,14 @@ func TestParseFlags(t *testing.T) {
 
 // Settings of ours come from the environment or from ProxyConfig, and one that makes no sense is reported.
 func TestOwnSettings(t *testing.T) {
-	life := func(age time.Duration, streams uint32, jitter float64) program.ConnectionLife {
-		return program.ConnectionLife{Duration: age, Requests: streams, Jitter: jitter}
+	life := func(age time.Duration, streams uint32, jitter float64) compiled.ConnectionLife {
+		return compiled.ConnectionLife{Duration: age, Requests: streams, Jitter: jitter}
 	}
 	for _, c := range []struct {
 		env      string
 		reasons  bool
 		quiet    bool
-		life     program.ConnectionLife
+		life     compiled.ConnectionLife
 		allowed  string
 		reported bool
 	}{

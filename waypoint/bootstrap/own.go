@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // Settings of ours: Istio's agent has none of these names. Each is an environment variable, or an entry of ProxyConfig.proxyMetadata,
@@ -45,7 +45,7 @@ func (b *Bootstrap) buildOwn(env environ) {
 		}
 	}
 	b.buildReach(env)
-	b.Life = program.ConnectionLife{
+	b.Life = compiled.ConnectionLife{
 		Duration: notNegative(env, maxAge, env.duration(maxAge, 0), 0),
 		Requests: uint32(min(notNegative(env, maxStreams, env.integer(maxStreams, 0), 0), 1<<30)), //nolint:gosec // bounded on both sides
 		Jitter:   notNegative(env, lifeJitter, env.number(lifeJitter, defaultJitter), defaultJitter),

@@ -6,9 +6,9 @@ import (
 	"net/netip"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // Binding is what a connection was made for, beside its endpoint. A request goes only on a connection with an equal Binding. Most
@@ -48,7 +48,7 @@ func (c *Cluster) BindSession(client, local netip.AddrPort) *Binding {
 	return bind(cfg, cfg.Service.Host, client, local)
 }
 
-func bind(cfg *program.Cluster, authority string, client, local netip.AddrPort) *Binding {
+func bind(cfg *compiled.Cluster, authority string, client, local netip.AddrPort) *Binding {
 	b := &Binding{}
 	if cfg.AutoSNI || cfg.AutoSANValidation {
 		b.Server, _ = splitAuthority(authority)
@@ -121,9 +121,9 @@ const proxySignature = "\r\n\r\n\x00\r\nQUIT\n"
 
 // proxyHeader is the PROXY header (HAProxy's "The PROXY protocol", 2.1 and 2.2) that tells an endpoint of the client's connection. Without
 // a client, as on connections of this proxy's own, it says that the connection is the proxy's.
-func proxyHeader(v program.ProxyProtocol, b *Binding) []byte {
+func proxyHeader(v compiled.ProxyProtocol, b *Binding) []byte {
 	if b == nil || !b.Client.IsValid() || !b.Local.IsValid() {
-		if v == program.ProxyV1 {
+		if v == compiled.ProxyV1 {
 			return []byte("PROXY UNKNOWN\r\n")
 		}
 		return append([]byte(proxySignature), 0x20, 0, 0, 0) // LOCAL, UNSPEC, nothing follows
@@ -133,7 +133,7 @@ func proxyHeader(v program.ProxyProtocol, b *Binding) []byte {
 	if !v4 { // of two families both are written as IPv6
 		from, to = netip.AddrFrom16(from.As16()), netip.AddrFrom16(to.As16())
 	}
-	if v == program.ProxyV1 {
+	if v == compiled.ProxyV1 {
 		family := "TCP6"
 		if v4 {
 			family = "TCP4"

@@ -14,14 +14,14 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // What auto_sni and auto_san_validation make of an authority.
 func TestNamesOfTLS(t *testing.T) {
-	_, c := single(t, &program.Cluster{AutoSNI: true, AutoSANValidation: true, SNIHeader: "x-name", Service: telemetry.Service{Host: "db.example.com"}})
+	_, c := single(t, &compiled.Cluster{AutoSNI: true, AutoSANValidation: true, SNIHeader: "x-name", Service: telemetry.Service{Host: "db.example.com"}})
 	for _, e := range []struct{ authority, header, sni, verify string }{
 		{"api.example.com", "", "api.example.com", "api.example.com"},
 		{"API.Example.com:8443", "", "api.example.com", "api.example.com"},
@@ -43,7 +43,7 @@ func TestNamesOfTLS(t *testing.T) {
 	if got := c.BindSession(netip.AddrPort{}, netip.AddrPort{}).names(""); got.SNI != "db.example.com" || got.VerifyHosts[0] != "db.example.com" {
 		t.Errorf("a TCP session: %+v", got)
 	}
-	if _, plain := single(t, &program.Cluster{}); plain.Bind(&message.Head{Authority: "a"}, netip.AddrPort{}, netip.AddrPort{}) != nil {
+	if _, plain := single(t, &compiled.Cluster{}); plain.Bind(&message.Head{Authority: "a"}, netip.AddrPort{}, netip.AddrPort{}) != nil {
 		t.Error("connections of a cluster without such options belong to nobody")
 	}
 }
@@ -58,7 +58,7 @@ func TestConnectionsBelongToNames(t *testing.T) {
 		server.EnableHTTP2 = true
 		server.StartTLS()
 		t.Cleanup(server.Close)
-		m := NewManager(Options{ClientTLS: func(_ *program.ClientTLS, names identity.ConnectionOptions) (*tls.Config, error) {
+		m := NewManager(Options{ClientTLS: func(_ *compiled.ClientTLS, names identity.ConnectionOptions) (*tls.Config, error) {
 			next := "http/1.1"
 			if version == message.HTTP2 {
 				next = "h2"
@@ -67,10 +67,10 @@ func TestConnectionsBelongToNames(t *testing.T) {
 		}})
 		t.Cleanup(m.Close)
 		ep := endpoint(server.Listener.Addr().String(), 1, 0, 0)
-		ep.Hops = append(ep.Hops, program.Hop{TLS: &program.ClientTLS{Key: "tls"}})
-		m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": {
-			Name: "c", Protocol: program.UseDownstream, AutoSNI: true, Endpoints: []*program.Endpoint{ep},
-			Limits: program.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited},
+		ep.Hops = append(ep.Hops, compiled.Hop{TLS: &compiled.ClientTLS{Key: "tls"}})
+		m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {
+			Name: "c", Protocol: compiled.UseDownstream, AutoSNI: true, Endpoints: []*compiled.Endpoint{ep},
+			Limits: compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited},
 		}}})
 		c := m.Get("c")
 		made := map[string]string{} // connections by name
@@ -91,9 +91,9 @@ func TestConnectionsBelongToNames(t *testing.T) {
 
 // A server over TLS learns which protocol the requests have, unless the configuration names others.
 func TestProtocolIsOffered(t *testing.T) {
-	for configured, want := range map[string]map[program.Protocol]string{
-		"":         {program.UpstreamHTTP1: "http/1.1", program.UpstreamHTTP2: "h2"},
-		"istio-h1": {program.UpstreamHTTP1: "istio-h1"},
+	for configured, want := range map[string]map[compiled.Protocol]string{
+		"":         {compiled.UpstreamHTTP1: "http/1.1", compiled.UpstreamHTTP2: "h2"},
+		"istio-h1": {compiled.UpstreamHTTP1: "istio-h1"},
 	} {
 		for protocol, offered := range want {
 			hellos := make(chan []string, 1)
@@ -106,7 +106,7 @@ func TestProtocolIsOffered(t *testing.T) {
 			server.Config.ErrorLog = log.New(io.Discard, "", 0)
 			server.StartTLS()
 			t.Cleanup(server.Close)
-			m := NewManager(Options{ClientTLS: func(*program.ClientTLS, identity.ConnectionOptions) (*tls.Config, error) {
+			m := NewManager(Options{ClientTLS: func(*compiled.ClientTLS, identity.ConnectionOptions) (*tls.Config, error) {
 				cfg := &tls.Config{InsecureSkipVerify: true} //nolint:gosec // as above
 				if configured != "" {
 					cfg.NextProtos = []string{configured}
@@ -115,10 +115,10 @@ func TestProtocolIsOffered(t *testing.T) {
 			}})
 			t.Cleanup(m.Close)
 			ep := endpoint(server.Listener.Addr().String(), 1, 0, 0)
-			ep.Hops = append(ep.Hops, program.Hop{TLS: &program.ClientTLS{Key: "tls"}})
-			m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": {
-				Name: "c", Protocol: protocol, Endpoints: []*program.Endpoint{ep},
-				Limits: program.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited},
+			ep.Hops = append(ep.Hops, compiled.Hop{TLS: &compiled.ClientTLS{Key: "tls"}})
+			m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {
+				Name: "c", Protocol: protocol, Endpoints: []*compiled.Endpoint{ep},
+				Limits: compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited},
 			}}})
 			if _, err := m.Get("c").Hosts()[0].Acquire(t.Context(), message.HTTP11, nil); err == nil {
 				t.Error("the server refuses, and there is a connection")
@@ -138,9 +138,9 @@ func TestBoundConnectionsAreFew(t *testing.T) {
 	two, _, _ := backend2(t, release)
 	for _, e := range []struct {
 		address  string
-		protocol program.Protocol
-	}{{one, program.UpstreamHTTP1}, {two, program.UpstreamHTTP2}} {
-		_, c := single(t, &program.Cluster{TellsClient: true, Protocol: e.protocol, Endpoints: []*program.Endpoint{endpoint(e.address, 1, 0, 0)}})
+		protocol compiled.Protocol
+	}{{one, compiled.UpstreamHTTP1}, {two, compiled.UpstreamHTTP2}} {
+		_, c := single(t, &compiled.Cluster{TellsClient: true, Protocol: e.protocol, Endpoints: []*compiled.Endpoint{endpoint(e.address, 1, 0, 0)}})
 		h := c.Hosts()[0]
 		for port := range uint16(maxBound + 50) {
 			if err := getFor(h, c.BindSession(netip.AddrPortFrom(netip.IPv4Unspecified(), port), netip.AddrPort{})); err != nil {
@@ -202,10 +202,10 @@ func TestProxyHeader(t *testing.T) {
 		{mixed, "PROXY TCP6 ::ffff:192.168.0.1 2001:db8::2 56324 65535\r\n", "\x21\x21\x00\x24" + strings.Repeat("\x00", 10) + "\xff\xff\xc0\xa8\x00\x01 \x01\r\xb8" + strings.Repeat("\x00", 11) + "\x02\xdc\x04\xff\xff"},
 		{nil, "PROXY UNKNOWN\r\n", "\x20\x00\x00\x00"},
 	} {
-		if got := string(proxyHeader(program.ProxyV1, e.b)); got != e.v1 {
+		if got := string(proxyHeader(compiled.ProxyV1, e.b)); got != e.v1 {
 			t.Errorf("version 1: %q, want %q", got, e.v1)
 		}
-		if got := string(proxyHeader(program.ProxyV2, e.b)); got != proxySignature+e.v2 {
+		if got := string(proxyHeader(compiled.ProxyV2, e.b)); got != proxySignature+e.v2 {
 			t.Errorf("version 2: %q, want %q", got, e.v2)
 		}
 	}

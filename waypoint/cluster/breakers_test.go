@@ -11,12 +11,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 func TestMaxRequests(t *testing.T) {
-	_, c := single(t, &program.Cluster{Endpoints: many(2), Limits: program.CircuitBreakers{MaxRequests: 2}})
+	_, c := single(t, &compiled.Cluster{Endpoints: many(2), Limits: compiled.CircuitBreakers{MaxRequests: 2}})
 	a, b := c.Hosts()[0], c.Hosts()[1]
 	if !a.TryBegin() || !b.TryBegin() || a.TryBegin() {
 		t.Error("not two of three")
@@ -31,7 +31,7 @@ func TestMaxRequests(t *testing.T) {
 }
 
 func TestMaxConnectionsOfSessions(t *testing.T) {
-	_, c := single(t, &program.Cluster{Endpoints: many(1), Limits: program.CircuitBreakers{MaxConnections: 1}})
+	_, c := single(t, &compiled.Cluster{Endpoints: many(1), Limits: compiled.CircuitBreakers{MaxConnections: 1}})
 	h := c.Hosts()[0]
 	if !h.TryBeginSession() || h.TryBeginSession() || c.Stats.SessionOverflows.Load() != 1 {
 		t.Error("not one of two")
@@ -43,7 +43,7 @@ func TestMaxConnectionsOfSessions(t *testing.T) {
 }
 
 func TestMaxRetries(t *testing.T) {
-	_, c := single(t, &program.Cluster{Endpoints: many(1), Limits: program.CircuitBreakers{MaxRetries: 1, MaxRequests: unlimited}})
+	_, c := single(t, &compiled.Cluster{Endpoints: many(1), Limits: compiled.CircuitBreakers{MaxRetries: 1, MaxRequests: unlimited}})
 	if !c.TryRetry() || c.TryRetry() || c.Stats.RetriesTotal.Load() != 1 || c.Stats.RetryOverflows.Load() != 1 {
 		t.Error("not one of two")
 	}
@@ -54,8 +54,8 @@ func TestMaxRetries(t *testing.T) {
 }
 
 func TestRetryBudget(t *testing.T) {
-	_, c := single(t, &program.Cluster{Endpoints: many(1), Limits: program.CircuitBreakers{
-		MaxRequests: unlimited, MaxRetries: 1, RetryBudget: &program.RetryBudget{Percent: 20, MinConcurrency: 3}}})
+	_, c := single(t, &compiled.Cluster{Endpoints: many(1), Limits: compiled.CircuitBreakers{
+		MaxRequests: unlimited, MaxRetries: 1, RetryBudget: &compiled.RetryBudget{Percent: 20, MinConcurrency: 3}}})
 	retries := func() (n int) {
 		for c.TryRetry() {
 			n++
@@ -147,8 +147,8 @@ func getFor(h *Host, b *Binding) error {
 // Forty requests share two connections; those that find none wait for one.
 func TestMaxConnections(t *testing.T) {
 	addr, most := http1(t)
-	_, c := single(t, &program.Cluster{Endpoints: []*program.Endpoint{endpoint(addr, 1, 0, 0)},
-		Limits: program.CircuitBreakers{MaxConnections: 2, MaxPending: 100, MaxRequests: unlimited}})
+	_, c := single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint(addr, 1, 0, 0)},
+		Limits: compiled.CircuitBreakers{MaxConnections: 2, MaxPending: 100, MaxRequests: unlimited}})
 	var wg sync.WaitGroup
 	for range 40 {
 		wg.Add(1)
@@ -170,8 +170,8 @@ func TestMaxConnections(t *testing.T) {
 
 func TestMaxPending(t *testing.T) {
 	addr, _ := http1(t)
-	_, c := single(t, &program.Cluster{Endpoints: []*program.Endpoint{endpoint(addr, 1, 0, 0)},
-		Limits: program.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: unlimited}})
+	_, c := single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint(addr, 1, 0, 0)},
+		Limits: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: unlimited}})
 	h := c.Hosts()[0]
 	l, err := h.Acquire(context.Background(), message.HTTP11, nil)
 	if err != nil {
@@ -201,8 +201,8 @@ func TestMaxPending(t *testing.T) {
 func TestEveryHostMayHaveAConnection(t *testing.T) {
 	a, _ := http1(t)
 	b, _ := http1(t)
-	_, c := single(t, &program.Cluster{Endpoints: []*program.Endpoint{endpoint(a, 1, 0, 0), endpoint(b, 1, 0, 0)},
-		Limits: program.CircuitBreakers{MaxConnections: 1, MaxRequests: unlimited}})
+	_, c := single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint(a, 1, 0, 0), endpoint(b, 1, 0, 0)},
+		Limits: compiled.CircuitBreakers{MaxConnections: 1, MaxRequests: unlimited}})
 	for _, h := range c.Hosts() {
 		if err := get(h); err != nil {
 			t.Errorf("%s: %v", h.Key, err)
@@ -213,16 +213,16 @@ func TestEveryHostMayHaveAConnection(t *testing.T) {
 // A connection that has carried as many requests as it may ends with the last of them, and makes room for the next one. These limits are
 // what Istio's documentation of circuit breaking begins with.
 func TestMaxRequestsPerConnection(t *testing.T) {
-	for name, protocol := range map[string]program.Protocol{"HTTP/1.1": program.UpstreamHTTP1, "HTTP/2": program.UpstreamHTTP2} {
+	for name, protocol := range map[string]compiled.Protocol{"HTTP/1.1": compiled.UpstreamHTTP1, "HTTP/2": compiled.UpstreamHTTP2} {
 		t.Run(name, func(t *testing.T) {
 			release := make(chan struct{})
 			close(release)
 			addr, _, _ := backend2(t, release)
-			if protocol == program.UpstreamHTTP1 {
+			if protocol == compiled.UpstreamHTTP1 {
 				addr, _ = http1(t)
 			}
-			_, c := single(t, &program.Cluster{Protocol: protocol, Endpoints: []*program.Endpoint{endpoint(addr, 1, 0, 0)}, MaxRequests: 2,
-				Limits: program.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: unlimited}})
+			_, c := single(t, &compiled.Cluster{Protocol: protocol, Endpoints: []*compiled.Endpoint{endpoint(addr, 1, 0, 0)}, MaxRequests: 2,
+				Limits: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: unlimited}})
 			const requests = 10
 			done := make(chan error, 1)
 			go func() {

@@ -12,25 +12,25 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
-func endpoint(addr string, weight, priority uint32, health program.Health) *program.Endpoint {
-	return &program.Endpoint{Key: addr, Display: addr, Address: netip.MustParseAddrPort(addr), Weight: weight, Priority: priority,
-		Health: health, Hops: []program.Hop{{Dial: addr}}}
+func endpoint(addr string, weight, priority uint32, health compiled.Health) *compiled.Endpoint {
+	return &compiled.Endpoint{Key: addr, Display: addr, Address: netip.MustParseAddrPort(addr), Weight: weight, Priority: priority,
+		Health: health, Hops: []compiled.Hop{{Dial: addr}}}
 }
 
-func single(t *testing.T, cfg *program.Cluster) (*Manager, *Cluster) {
+func single(t *testing.T, cfg *compiled.Cluster) (*Manager, *Cluster) {
 	t.Helper()
 	m := NewManager(Options{})
 	t.Cleanup(m.Close)
 	cfg.Name = "c"
-	if cfg.Limits == (program.CircuitBreakers{}) {
-		cfg.Limits = program.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited}
+	if cfg.Limits == (compiled.CircuitBreakers{}) {
+		cfg.Limits = compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited}
 	}
-	m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": cfg}})
+	m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": cfg}})
 	return m, m.Get("c")
 }
 
@@ -51,21 +51,21 @@ func share(t *testing.T, c *Cluster, n int) map[string]float64 {
 func near(a, b float64) bool { return math.Abs(a-b) < 0.05 }
 
 func TestPolicies(t *testing.T) {
-	three := func(wa, wb, wc uint32) []*program.Endpoint {
-		return []*program.Endpoint{endpoint("10.0.0.1:80", wa, 0, 0), endpoint("10.0.0.2:80", wb, 0, 0), endpoint("10.0.0.3:80", wc, 0, 0)}
+	three := func(wa, wb, wc uint32) []*compiled.Endpoint {
+		return []*compiled.Endpoint{endpoint("10.0.0.1:80", wa, 0, 0), endpoint("10.0.0.2:80", wb, 0, 0), endpoint("10.0.0.3:80", wc, 0, 0)}
 	}
-	for _, p := range []program.LBPolicy{program.LeastRequest, program.RoundRobin, program.Random} {
-		_, c := single(t, &program.Cluster{Endpoints: three(1, 1, 1), LB: program.LB{Policy: p}})
+	for _, p := range []compiled.LBPolicy{compiled.LeastRequest, compiled.RoundRobin, compiled.Random} {
+		_, c := single(t, &compiled.Cluster{Endpoints: three(1, 1, 1), LB: compiled.LB{Policy: p}})
 		for k, s := range share(t, c, 9000) {
 			if !near(s, 1.0/3) {
 				t.Errorf("policy %d, equal weights: %s gets %.2f", p, k, s)
 			}
 		}
 		heavy := 0.5
-		if p == program.Random {
+		if p == compiled.Random {
 			heavy = 1.0 / 3 // RANDOM ignores weights, as in Envoy.
 		}
-		_, c = single(t, &program.Cluster{Endpoints: three(1, 1, 2), LB: program.LB{Policy: p}})
+		_, c = single(t, &compiled.Cluster{Endpoints: three(1, 1, 2), LB: compiled.LB{Policy: p}})
 		if s := share(t, c, 9000); !near(s["10.0.0.3:80"], heavy) || !near(s["10.0.0.1:80"], (1-heavy)/2) {
 			t.Errorf("policy %d, weights 1 1 2: %v", p, s)
 		}
@@ -73,7 +73,7 @@ func TestPolicies(t *testing.T) {
 }
 
 func TestLeastRequestAvoidsTheBusy(t *testing.T) {
-	_, c := single(t, &program.Cluster{Endpoints: []*program.Endpoint{endpoint("10.0.0.1:80", 1, 0, 0), endpoint("10.0.0.2:80", 1, 0, 0)}})
+	_, c := single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint("10.0.0.1:80", 1, 0, 0), endpoint("10.0.0.2:80", 1, 0, 0)}})
 	busy := c.Hosts()[0]
 	for range 10 {
 		busy.Begin()
@@ -84,21 +84,21 @@ func TestLeastRequestAvoidsTheBusy(t *testing.T) {
 }
 
 func TestUnhealthyAndPriorities(t *testing.T) {
-	up, down := program.Healthy, program.Unhealthy
-	_, c := single(t, &program.Cluster{Endpoints: []*program.Endpoint{endpoint("10.0.0.1:80", 1, 0, up), endpoint("10.0.0.2:80", 1, 0, down)}})
+	up, down := compiled.Healthy, compiled.Unhealthy
+	_, c := single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint("10.0.0.1:80", 1, 0, up), endpoint("10.0.0.2:80", 1, 0, down)}})
 	if s := share(t, c, 100); s["10.0.0.1:80"] < 0.999 {
 		t.Errorf("an unhealthy endpoint was picked: %v", s)
 	}
-	_, c = single(t, &program.Cluster{Endpoints: []*program.Endpoint{endpoint("10.0.0.1:80", 1, 0, down)}})
+	_, c = single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint("10.0.0.1:80", 1, 0, down)}})
 	if _, err := c.Pick(&PickContext{}); !errors.Is(err, ErrNoHealthyHost) {
 		t.Errorf("panic threshold 0: %v", err)
 	}
-	_, c = single(t, &program.Cluster{Endpoints: []*program.Endpoint{endpoint("10.0.0.1:80", 1, 0, down)}, LB: program.LB{PanicThreshold: 50}})
+	_, c = single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint("10.0.0.1:80", 1, 0, down)}, LB: compiled.LB{PanicThreshold: 50}})
 	if _, err := c.Pick(&PickContext{}); err != nil {
 		t.Errorf("panic threshold 50: %v", err)
 	}
 	// Half of priority 0 is healthy: 1.4 × 0.5 of the load stays there, the rest spills.
-	_, c = single(t, &program.Cluster{Endpoints: []*program.Endpoint{
+	_, c = single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{
 		endpoint("10.0.0.1:80", 1, 0, up), endpoint("10.0.0.2:80", 1, 0, down), endpoint("10.0.1.1:80", 1, 1, up)}})
 	if s := share(t, c, 9000); !near(s["10.0.0.1:80"], 0.7) || !near(s["10.0.1.1:80"], 0.3) {
 		t.Errorf("spill-over: %v", s)
@@ -106,7 +106,7 @@ func TestUnhealthyAndPriorities(t *testing.T) {
 }
 
 func TestPreviousHostsAreSkipped(t *testing.T) {
-	_, c := single(t, &program.Cluster{Endpoints: []*program.Endpoint{endpoint("10.0.0.1:80", 1, 0, 0), endpoint("10.0.0.2:80", 1, 0, 0)}})
+	_, c := single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint("10.0.0.1:80", 1, 0, 0), endpoint("10.0.0.2:80", 1, 0, 0)}})
 	first := c.Hosts()[0]
 	same := 0
 	for range 1000 {
@@ -127,14 +127,14 @@ func TestPreviousHostsAreSkipped(t *testing.T) {
 // are on their way to it until it is pruned.
 func TestStateOutlivesAPush(t *testing.T) {
 	a, b := endpoint("10.0.0.1:80", 1, 0, 0), endpoint("10.0.0.2:80", 1, 0, 0)
-	m, c := single(t, &program.Cluster{Endpoints: []*program.Endpoint{a}})
+	m, c := single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{a}})
 	h := c.Hosts()[0]
 	h.Begin()
-	m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": {Name: "c", Endpoints: []*program.Endpoint{b, a}}}})
+	m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: []*compiled.Endpoint{b, a}}}})
 	if c != m.Get("c") || len(c.Hosts()) != 2 || c.Hosts()[1] != h || h.Active() != 1 {
 		t.Error("the host's state was lost")
 	}
-	empty := &program.Program{Clusters: map[string]*program.Cluster{}}
+	empty := &compiled.Program{Clusters: map[string]*compiled.Cluster{}}
 	m.Update(empty)
 	if m.Get("c") == nil {
 		t.Error("gone before it was pruned")
@@ -146,8 +146,8 @@ func TestStateOutlivesAPush(t *testing.T) {
 }
 
 func TestOriginalDestination(t *testing.T) {
-	_, c := single(t, &program.Cluster{OriginalDst: &program.OriginalDst{Hops: func(d netip.AddrPort) []program.Hop {
-		return []program.Hop{{Dial: netip.AddrPortFrom(d.Addr(), 15008).String()}}
+	_, c := single(t, &compiled.Cluster{OriginalDst: &compiled.OriginalDst{Hops: func(d netip.AddrPort) []compiled.Hop {
+		return []compiled.Hop{{Dial: netip.AddrPortFrom(d.Addr(), 15008).String()}}
 	}}})
 	dst := netip.MustParseAddrPort("10.244.0.7:8080")
 	h1, err := c.Pick(&PickContext{OriginalDst: dst})
@@ -215,8 +215,8 @@ func connectionsFor250(t *testing.T, limit uint32) int {
 	t.Helper()
 	release := make(chan struct{})
 	addr, conns, mu := backend2(t, release)
-	_, c := single(t, &program.Cluster{Protocol: program.UpstreamHTTP2, Endpoints: []*program.Endpoint{endpoint(addr, 1, 0, 0)},
-		Limits: program.CircuitBreakers{MaxConnections: limit, MaxPending: unlimited, MaxRequests: unlimited}})
+	_, c := single(t, &compiled.Cluster{Protocol: compiled.UpstreamHTTP2, Endpoints: []*compiled.Endpoint{endpoint(addr, 1, 0, 0)},
+		Limits: compiled.CircuitBreakers{MaxConnections: limit, MaxPending: unlimited, MaxRequests: unlimited}})
 	h := c.Hosts()[0]
 	var wg sync.WaitGroup
 	var placed atomic.Int64 // requests that have a stream, or have failed to get one
@@ -272,7 +272,7 @@ func connectionsFor250(t *testing.T, limit uint32) int {
 }
 
 func TestConnectFailureSaysWhichHop(t *testing.T) {
-	_, c := single(t, &program.Cluster{Endpoints: []*program.Endpoint{endpoint("127.0.0.1:1", 1, 0, 0)}})
+	_, c := single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint("127.0.0.1:1", 1, 0, 0)}})
 	_, err := c.Hosts()[0].Acquire(context.Background(), message.HTTP11, nil)
 	var ce *ConnectError
 	if !errors.As(err, &ce) || ce.Hop != "dial 127.0.0.1:1" {

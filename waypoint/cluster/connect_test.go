@@ -13,17 +13,17 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // A connection that cannot be made says at which hop, is counted as failed, and leaves nothing open.
 func TestHopsThatFail(t *testing.T) {
-	secure := func(key string) program.Hop { return program.Hop{TLS: &program.ClientTLS{Key: key}} }
-	nobody := program.Hop{Dial: "nobody"}
+	secure := func(key string) compiled.Hop { return compiled.Hop{TLS: &compiled.ClientTLS{Key: key}} }
+	nobody := compiled.Hop{Dial: "nobody"}
 	for _, c := range []struct {
-		hops    []program.Hop
+		hops    []compiled.Hop
 		delay   time.Duration
 		refuses bool
 		want    string
@@ -31,15 +31,15 @@ func TestHopsThatFail(t *testing.T) {
 		left    []string
 	}{
 		{want: "config: endpoint has no address"},
-		{hops: []program.Hop{nobody}, want: "dial nobody: connection refused"},
-		{hops: []program.Hop{nobody, secure("a")}, want: "dial nobody: connection refused"},
-		{hops: []program.Hop{nobody, {Proxy: program.ProxyV1}}, want: "dial nobody: connection refused"},
-		{hops: []program.Hop{nobody, pod(1).Hops[1]}, want: "dial nobody: connection refused"},
+		{hops: []compiled.Hop{nobody}, want: "dial nobody: connection refused"},
+		{hops: []compiled.Hop{nobody, secure("a")}, want: "dial nobody: connection refused"},
+		{hops: []compiled.Hop{nobody, {Proxy: compiled.ProxyV1}}, want: "dial nobody: connection refused"},
+		{hops: []compiled.Hop{nobody, pod(1).Hops[1]}, want: "dial nobody: connection refused"},
 		{hops: pod(1).Hops, refuses: true, want: "CONNECT 10.0.0.1:80: CONNECT failed with status 503"},
 		{hops: pod(1).Hops, delay: time.Second, want: "CONNECT 10.0.0.1:80: no response to CONNECT: context deadline exceeded", timeout: true},
 		{hops: pod(1, secure("none")).Hops, want: "TLS: no certificate", left: []string{"reset at 0s"}},
 	} {
-		inBothVersions(t, program.Cluster{ConnectTimeout: 200 * time.Millisecond, Endpoints: []*program.Endpoint{{Key: "e", Hops: c.hops}}}, func(f *farm, h *Host) {
+		inBothVersions(t, compiled.Cluster{ConnectTimeout: 200 * time.Millisecond, Endpoints: []*compiled.Endpoint{{Key: "e", Hops: c.hops}}}, func(f *farm, h *Host) {
 			f.opens(c.delay, c.refuses)
 			_, err := h.Acquire(context.Background(), message.HTTP11, nil)
 			ce, ok := errors.AsType[*ConnectError](err)
@@ -54,7 +54,7 @@ func TestHopsThatFail(t *testing.T) {
 	}
 	refused := pod(1)
 	refused.Refused = errors.New("a socket that is not known")
-	onFarm(t, program.Cluster{Endpoints: []*program.Endpoint{refused}}, func(f *farm, h *Host) {
+	onFarm(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{refused}}, func(f *farm, h *Host) {
 		if _, err := h.Connect(context.Background(), nil); !errors.Is(err, refused.Refused) {
 			f.t.Errorf("an endpoint that cannot be honoured is dialled: %v", err)
 		}
@@ -80,8 +80,8 @@ func TestEndpointIsToldOfTheClient(t *testing.T) {
 		return ours, nil
 	})})
 	defer m.Close()
-	m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": {TellsClient: true, Endpoints: []*program.Endpoint{
-		{Key: "e", Hops: []program.Hop{{Dial: "e"}, {Proxy: program.ProxyV1}}},
+	m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {TellsClient: true, Endpoints: []*compiled.Endpoint{
+		{Key: "e", Hops: []compiled.Hop{{Dial: "e"}, {Proxy: compiled.ProxyV1}}},
 	}}}})
 	c, client, local := m.Get("c"), netip.MustParseAddrPort("10.0.0.9:4321"), netip.MustParseAddrPort("10.96.0.1:80")
 	for b, want := range map[*Binding]string{
@@ -105,12 +105,12 @@ func TestEndpointIsToldOfTheClient(t *testing.T) {
 func TestWhatBinds(t *testing.T) {
 	client := netip.MustParseAddrPort("10.0.0.9:4321")
 	for _, c := range []struct {
-		cfg  program.Cluster
+		cfg  compiled.Cluster
 		want Binding
 	}{
-		{program.Cluster{AutoSNI: true, SNIHeader: "x-empty"}, Binding{Server: "a.example", SNI: true}},
-		{program.Cluster{AutoSANValidation: true}, Binding{Server: "a.example", Verify: true}},
-		{program.Cluster{TellsClient: true}, Binding{Client: client, Local: client}},
+		{compiled.Cluster{AutoSNI: true, SNIHeader: "x-empty"}, Binding{Server: "a.example", SNI: true}},
+		{compiled.Cluster{AutoSANValidation: true}, Binding{Server: "a.example", Verify: true}},
+		{compiled.Cluster{TellsClient: true}, Binding{Client: client, Local: client}},
 	} {
 		_, cluster := single(t, &c.cfg)
 		b := cluster.Bind(&message.Head{Authority: "a.example", Fields: *fields("x-empty", "")}, client, client)
@@ -118,23 +118,23 @@ func TestWhatBinds(t *testing.T) {
 			t.Errorf("%+v with %+v, want %+v", b, names, c.want)
 		}
 	}
-	if _, c := single(t, &program.Cluster{}); c.BindSession(client, client) != nil {
+	if _, c := single(t, &compiled.Cluster{}); c.BindSession(client, client) != nil {
 		t.Error("a session is bound without a reason")
 	}
 }
 
 // Ways that differ in anything share no connection: it would have another identity, or lead elsewhere.
 func TestWaysAreToldApart(t *testing.T) {
-	a, b := program.Hop{Dial: "a"}, program.Hop{Dial: "b"}
-	one, two := program.Hop{TLS: &program.ClientTLS{Key: "1"}}, program.Hop{TLS: &program.ClientTLS{Key: "2"}}
-	through := func(c program.Connect) program.Hop { return program.Hop{Connect: &c} }
-	x := through(program.Connect{Authority: "x"})
+	a, b := compiled.Hop{Dial: "a"}, compiled.Hop{Dial: "b"}
+	one, two := compiled.Hop{TLS: &compiled.ClientTLS{Key: "1"}}, compiled.Hop{TLS: &compiled.ClientTLS{Key: "2"}}
+	through := func(c compiled.Connect) compiled.Hop { return compiled.Hop{Connect: &c} }
+	x := through(compiled.Connect{Authority: "x"})
 	seen := map[string]int{}
-	for i, hops := range [][]program.Hop{
+	for i, hops := range [][]compiled.Hop{
 		{}, {a}, {b}, {a, one}, {a, two}, {b, one}, {a, x}, {x, one}, {a, one, x}, {b, one, x}, {a, two, x}, {a, one, x, one}, {a, one, x, two},
-		{a, one, through(program.Connect{Authority: "y"})}, {a, one, through(program.Connect{Authority: "x", UsePost: true})},
-		{a, one, through(program.Connect{Authority: "x", Headers: []header.Field{{Name: "n", Value: "v"}}})},
-		{a, {Proxy: program.ProxyV1}}, {a, {Proxy: program.ProxyV2}}, {through(program.Connect{Authority: "y"}), one},
+		{a, one, through(compiled.Connect{Authority: "y"})}, {a, one, through(compiled.Connect{Authority: "x", UsePost: true})},
+		{a, one, through(compiled.Connect{Authority: "x", Headers: []header.Field{{Name: "n", Value: "v"}}})},
+		{a, {Proxy: compiled.ProxyV1}}, {a, {Proxy: compiled.ProxyV2}}, {through(compiled.Connect{Authority: "y"}), one},
 	} {
 		if other, ok := seen[hopsKey(hops)]; ok {
 			t.Errorf("ways %d and %d are one", other, i)
@@ -147,7 +147,7 @@ func TestWaysAreToldApart(t *testing.T) {
 func TestLeasesOfOurOwn(t *testing.T) {
 	ejects := detection()
 	ejects.Consecutive5xx, ejects.MaxEjectionPercent = 1, 100
-	cfg := program.Cluster{Outlier: ejects, Limits: program.CircuitBreakers{MaxConnections: 9, MaxRequests: 1}}
+	cfg := compiled.Cluster{Outlier: ejects, Limits: compiled.CircuitBreakers{MaxConnections: 9, MaxRequests: 1}}
 	lease := func(f *farm, within time.Duration) (Lease, error) {
 		ctx, cancel := context.WithTimeout(context.Background(), within)
 		defer cancel()
@@ -230,7 +230,7 @@ func TestOurOwnMoveOn(t *testing.T) {
 	} {
 		ejects := detection()
 		ejects.Consecutive5xx, ejects.MaxEjectionPercent = 1, 100
-		mesh(t, &program.Cluster{LB: program.LB{Policy: program.RoundRobin}, Outlier: ejects}, func(p *pods, c *Cluster) {
+		mesh(t, &compiled.Cluster{LB: compiled.LB{Policy: compiled.RoundRobin}, Outlier: ejects}, func(p *pods, c *Cluster) {
 			for _, h := range c.Hosts()[1:] {
 				p.set(h, dead)
 			}
@@ -275,7 +275,7 @@ func TestAddressesInTurn(t *testing.T) {
 			ctx, cancel := context.WithTimeout(context.Background(), 9*time.Second)
 			defer cancel()
 			all := strings.Fields(c.addresses)
-			_, err := m.dial(ctx, &program.Hop{Dial: all[0], Also: all[1:], Chosen: c.chosen})
+			_, err := m.dial(ctx, &compiled.Hop{Dial: all[0], Also: all[1:], Chosen: c.chosen})
 			if got := fmt.Sprint(strings.Join(seen, ", "), ": ", err); !strings.HasPrefix(got, c.want) {
 				t.Errorf("%s, want %s", got, c.want)
 			}
@@ -286,7 +286,7 @@ func TestAddressesInTurn(t *testing.T) {
 // Who waits for a connection gets it the moment that it is free, first come, first served.
 func TestQueueForAConnection(t *testing.T) {
 	for name, reuses := range map[string]uint32{"kept": 0, "closed": 1} {
-		onFarm(t, program.Cluster{MaxRequests: reuses, Limits: program.CircuitBreakers{MaxConnections: 1, MaxPending: 3}}, func(f *farm, h *Host) {
+		onFarm(t, compiled.Cluster{MaxRequests: reuses, Limits: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 3}}, func(f *farm, h *Host) {
 			first := f.lease(h, nil)
 			served := make(chan string, 3)
 			for i := range 3 {
@@ -306,7 +306,7 @@ func TestQueueForAConnection(t *testing.T) {
 			}
 		})
 	}
-	onFarm(t, program.Cluster{Limits: program.CircuitBreakers{MaxConnections: 1, MaxPending: 1}}, func(f *farm, h *Host) {
+	onFarm(t, compiled.Cluster{Limits: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1}}, func(f *farm, h *Host) {
 		defer f.lease(h, nil).Release()
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
@@ -341,7 +341,7 @@ func TestWhoIsWoken(t *testing.T) {
 
 // Sessions and requests are counted at their host and in its cluster, and so is the connection that a host may have beyond the limit.
 func TestCounters(t *testing.T) {
-	onFarm(t, program.Cluster{Endpoints: []*program.Endpoint{pod(1), pod(2)}, Limits: program.CircuitBreakers{MaxConnections: 1}}, func(f *farm, h *Host) {
+	onFarm(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{pod(1), pod(2)}, Limits: compiled.CircuitBreakers{MaxConnections: 1}}, func(f *farm, h *Host) {
 		want := func(h *Host, when, counts string) {
 			f.t.Helper()
 			c := &f.c.Stats
@@ -360,7 +360,7 @@ func TestCounters(t *testing.T) {
 		h.EndSession()
 		want(h, "at the end", "host: requests 0 of 1, connections 0 of 1; cluster: requests 0 of 1, connections 0 of 2")
 	})
-	_, c := single(t, &program.Cluster{Limits: program.CircuitBreakers{RetryBudget: &program.RetryBudget{Percent: 100}}})
+	_, c := single(t, &compiled.Cluster{Limits: compiled.CircuitBreakers{RetryBudget: &compiled.RetryBudget{Percent: 100}}})
 	if c.TryRetry() {
 		t.Error("a retry without any request")
 	}

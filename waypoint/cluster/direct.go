@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 )
@@ -54,17 +54,17 @@ func (m *Manager) Direct(name string, to Target) *Cluster {
 	return c.Cluster
 }
 
-func (t Target) cluster(name string) *program.Cluster {
-	c := &program.Cluster{
-		Name: name, Protocol: program.UpstreamHTTP2, LB: program.LB{Policy: program.RoundRobin},
-		Limits: program.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited},
+func (t Target) cluster(name string) *compiled.Cluster {
+	c := &compiled.Cluster{
+		Name: name, Protocol: compiled.UpstreamHTTP2, LB: compiled.LB{Policy: compiled.RoundRobin},
+		Limits: compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited},
 		Warm:   true, // It expects no endpoints from istiod.
 	}
-	host := program.DNSName{Host: t.Host, Port: t.Port, Template: program.Endpoint{Weight: 1}}
+	host := compiled.DNSName{Host: t.Host, Port: t.Port, Template: compiled.Endpoint{Weight: 1}}
 	if a, err := netip.ParseAddr(t.Host); err == nil {
 		c.Endpoints = resolved(&host, []netip.Addr{a})
 	} else {
-		c.DNS = &program.DNS{Names: []program.DNSName{host}, Family: clusterv3.Cluster_V4_PREFERRED}
+		c.DNS = &compiled.DNS{Names: []compiled.DNSName{host}, Family: clusterv3.Cluster_V4_PREFERRED}
 	}
 	return c
 }

@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 )
@@ -28,18 +28,18 @@ const lookupTimeout = 11 * time.Second
 // can't be resolved holds up no other. STRICT_DNS and LOGICAL_DNS differ in Envoy in how many of the addresses are used; ours uses all
 // of them for both, which spreads load where Envoy's LOGICAL_DNS sends it to the first.
 type resolution struct {
-	cfg    *program.DNS
+	cfg    *compiled.DNS
 	cancel context.CancelFunc
 	// first is closed when each name has been looked up once, or the resolution has ended.
 	first <-chan struct{}
 
-	answers [][]*program.Endpoint // by name; under Cluster.mu
+	answers [][]*compiled.Endpoint // by name; under Cluster.mu
 }
 
-func startResolution(c *Cluster, cfg *program.DNS) *resolution {
+func startResolution(c *Cluster, cfg *compiled.DNS) *resolution {
 	ctx, cancel := context.WithCancel(context.Background())
 	first := make(chan struct{})
-	r := &resolution{cfg: cfg, cancel: cancel, first: first, answers: make([][]*program.Endpoint, len(cfg.Names))}
+	r := &resolution{cfg: cfg, cancel: cancel, first: first, answers: make([][]*compiled.Endpoint, len(cfg.Names))}
 	var looked sync.WaitGroup
 	looked.Add(len(cfg.Names))
 	for i := range cfg.Names {
@@ -52,7 +52,7 @@ func startResolution(c *Cluster, cfg *program.DNS) *resolution {
 	return r
 }
 
-func (r *resolution) same(cfg *program.DNS) bool {
+func (r *resolution) same(cfg *compiled.DNS) bool {
 	return r.cfg == cfg || reflect.DeepEqual(r.cfg, cfg)
 }
 
@@ -107,10 +107,10 @@ func (r *resolution) pause(ttl time.Duration) time.Duration {
 	return pause
 }
 
-func (r *resolution) publish(c *Cluster, i int, eps []*program.Endpoint) {
+func (r *resolution) publish(c *Cluster, i int, eps []*compiled.Endpoint) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.dns == r && !slices.EqualFunc(r.answers[i], eps, func(a, b *program.Endpoint) bool { return a.Key == b.Key }) {
+	if c.dns == r && !slices.EqualFunc(r.answers[i], eps, func(a, b *compiled.Endpoint) bool { return a.Key == b.Key }) {
 		r.answers[i] = eps
 		c.setLocked(c.Config(), slices.Concat(r.answers...))
 	}
@@ -167,14 +167,14 @@ func lookup(ctx context.Context, res Resolver, family clusterv3.Cluster_DnsLooku
 	return slices.Compact(addrs), ttl, nil
 }
 
-func resolved(n *program.DNSName, addrs []netip.Addr) []*program.Endpoint {
-	eps := make([]*program.Endpoint, 0, len(addrs))
+func resolved(n *compiled.DNSName, addrs []netip.Addr) []*compiled.Endpoint {
+	eps := make([]*compiled.Endpoint, 0, len(addrs))
 	for _, a := range addrs {
 		ep := n.Template
 		ep.Address = netip.AddrPortFrom(a, n.Port)
 		ep.Display = ep.Address.String()
 		ep.Key = ep.Display
-		ep.Hops = append([]program.Hop{{Dial: ep.Display}}, n.Template.Hops...)
+		ep.Hops = append([]compiled.Hop{{Dial: ep.Display}}, n.Template.Hops...)
 		eps = append(eps, &ep)
 	}
 	return eps

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // NameError says why the name that a client asked for led nowhere: 503.
@@ -33,7 +33,7 @@ func (e *NameError) Unwrap() error { return e.Err }
 // made-up names do not lock out real ones. Envoy refuses new names until old ones have been idle for five minutes.
 type names struct {
 	cluster *Cluster
-	cfg     *program.Dynamic
+	cfg     *compiled.Dynamic
 
 	mu      sync.Mutex
 	all     map[string]*name // by "host:port"
@@ -196,8 +196,8 @@ func (n *names) look(e *name) {
 	}
 }
 
-func (n *names) endpoint(e *name, addrs []netip.Addr) *program.Endpoint {
-	dial := program.Hop{Chosen: true}
+func (n *names) endpoint(e *name, addrs []netip.Addr) *compiled.Endpoint {
+	dial := compiled.Hop{Chosen: true}
 	for i, a := range addrs {
 		address := netip.AddrPortFrom(a, e.port).String()
 		if i == 0 {
@@ -206,9 +206,9 @@ func (n *names) endpoint(e *name, addrs []netip.Addr) *program.Endpoint {
 			dial.Also = append(dial.Also, address)
 		}
 	}
-	return &program.Endpoint{
+	return &compiled.Endpoint{
 		Key: e.Key, Display: dial.Dial, Address: netip.AddrPortFrom(addrs[0], e.port), Weight: 1, Hostname: e.host,
-		Hops: append([]program.Hop{dial}, n.cfg.Hops...),
+		Hops: append([]compiled.Hop{dial}, n.cfg.Hops...),
 	}
 }
 

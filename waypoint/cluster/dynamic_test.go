@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // zone is a Resolver that knows names, and counts what it is asked.
@@ -73,25 +73,25 @@ func newZone(names map[string][]string) *zone {
 }
 
 // wild is a cluster for *.example.com with limits that a test can reach.
-func wild(t *testing.T, z *zone, o Options, change func(*program.Dynamic)) *Cluster {
+func wild(t *testing.T, z *zone, o Options, change func(*compiled.Dynamic)) *Cluster {
 	t.Helper()
 	o.Resolver = z
 	m := NewManager(o)
 	t.Cleanup(m.Close)
-	d := &program.Dynamic{Under: "*.example.com", Port: 80, Refresh: time.Hour, MinRefresh: time.Millisecond, Timeout: time.Second,
+	d := &compiled.Dynamic{Under: "*.example.com", Port: 80, Refresh: time.Hour, MinRefresh: time.Millisecond, Timeout: time.Second,
 		Forget: time.Hour, MaxNames: 3, MaxWaiting: 2}
 	if change != nil {
 		change(d)
 	}
-	m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": {Name: "c", Dynamic: d,
-		Limits: program.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited}}}})
+	m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Dynamic: d,
+		Limits: compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited}}}})
 	return m.Get("c")
 }
 
 // Where the authority of a request leads.
 func TestNamesThatClientsChoose(t *testing.T) {
 	z := newZone(map[string][]string{"a.example.com": {"198.51.100.1", "198.51.100.2"}, "example.org": {"198.51.100.3"}})
-	c := wild(t, z, Options{}, func(d *program.Dynamic) { d.MaxNames = 100 })
+	c := wild(t, z, Options{}, func(d *compiled.Dynamic) { d.MaxNames = 100 })
 	for authority, want := range map[string]string{
 		"a.example.com":       "198.51.100.1:80 and [198.51.100.2:80]",
 		"A.Example.com.":      "198.51.100.1:80 and [198.51.100.2:80]",
@@ -127,7 +127,7 @@ func TestNamesThatClientsChoose(t *testing.T) {
 func TestAnswersExpire(t *testing.T) {
 	z := newZone(map[string][]string{"a.example.com": {"198.51.100.1"}})
 	z.ttl = 20 * time.Millisecond
-	c := wild(t, z, Options{}, func(d *program.Dynamic) { d.Refresh = 20 * time.Millisecond })
+	c := wild(t, z, Options{}, func(d *compiled.Dynamic) { d.Refresh = 20 * time.Millisecond })
 	dial := func(name string) string {
 		time.Sleep(40 * time.Millisecond)
 		h, err := c.Pick(&PickContext{Name: name})
@@ -187,7 +187,7 @@ func TestMadeUpNames(t *testing.T) {
 func TestWaitingForNames(t *testing.T) {
 	z := newZone(map[string][]string{"a.example.com": {"198.51.100.1"}})
 	z.slow = make(chan struct{})
-	c := wild(t, z, Options{}, func(d *program.Dynamic) { d.Timeout = time.Minute })
+	c := wild(t, z, Options{}, func(d *compiled.Dynamic) { d.Timeout = time.Minute })
 	done := make(chan error, 2)
 	for range 2 {
 		go func() {

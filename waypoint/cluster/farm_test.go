@@ -17,11 +17,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // farm is a node with pods behind tunnels, in memory and in simulated time, and a cluster "c" of them. The pods speak both versions of HTTP.
@@ -47,33 +47,33 @@ type visit struct {
 	ended string       // how and when; "": it has not
 }
 
-var noLimits = program.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited}
+var noLimits = compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited}
 
 // pod is an endpoint of the farm.
-func pod(n int, more ...program.Hop) *program.Endpoint {
+func pod(n int, more ...compiled.Hop) *compiled.Endpoint {
 	e := endpoint(fmt.Sprintf("10.0.0.%d:80", n), 1, 0, 0)
-	e.Hops = append([]program.Hop{{Dial: "node"}, {Connect: &program.Connect{Authority: e.Key}}}, more...)
+	e.Hops = append([]compiled.Hop{{Dial: "node"}, {Connect: &compiled.Connect{Authority: e.Key}}}, more...)
 	return e
 }
 
 // onFarm runs do with a cluster that has one pod, unless cfg says otherwise. No connection may be counted afterwards.
-func onFarm(t *testing.T, cfg program.Cluster, do func(f *farm, h *Host)) {
+func onFarm(t *testing.T, cfg compiled.Cluster, do func(f *farm, h *Host)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		f := &farm{t: t, began: time.Now(), over: make(chan struct{})}
-		f.m = NewManager(Options{Dialer: f, Logger: slog.New(slog.DiscardHandler), ClientTLS: func(c *program.ClientTLS, _ identity.ConnectionOptions) (*tls.Config, error) {
+		f.m = NewManager(Options{Dialer: f, Logger: slog.New(slog.DiscardHandler), ClientTLS: func(c *compiled.ClientTLS, _ identity.ConnectionOptions) (*tls.Config, error) {
 			if c.Key == "none" {
 				return nil, errors.New("no certificate")
 			}
 			return &tls.Config{ServerName: "pod"}, nil
 		}})
 		if cfg.Endpoints == nil && cfg.OriginalDst == nil && cfg.Dynamic == nil {
-			cfg.Endpoints = []*program.Endpoint{pod(1)}
+			cfg.Endpoints = []*compiled.Endpoint{pod(1)}
 		}
-		if cfg.Name = "c"; cfg.Limits == (program.CircuitBreakers{}) {
+		if cfg.Name = "c"; cfg.Limits == (compiled.CircuitBreakers{}) {
 			cfg.Limits = noLimits
 		}
-		f.m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": &cfg}})
+		f.m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": &cfg}})
 		f.c = f.m.Get("c")
 		var first *Host
 		if hosts := f.c.Hosts(); len(hosts) > 0 {
@@ -98,10 +98,10 @@ func onFarm(t *testing.T, cfg program.Cluster, do func(f *farm, h *Host)) {
 }
 
 // push changes the cluster's configuration.
-func (f *farm) push(change func(*program.Cluster)) {
+func (f *farm) push(change func(*compiled.Cluster)) {
 	next := *f.c.Config()
 	change(&next)
-	f.m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": &next}})
+	f.m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": &next}})
 }
 
 // opens says after how long tunnels are answered from now on, and whether they are refused.
@@ -259,9 +259,9 @@ func (f *farm) wantConnections(h *Host, want ...string) {
 }
 
 // inBothVersions runs a test with pods that are spoken to in HTTP/1.1, and in HTTP/2.
-func inBothVersions(t *testing.T, cfg program.Cluster, do func(f *farm, h *Host)) {
+func inBothVersions(t *testing.T, cfg compiled.Cluster, do func(f *farm, h *Host)) {
 	t.Helper()
-	for name, protocol := range map[string]program.Protocol{"HTTP1": program.UpstreamHTTP1, "HTTP2": program.UpstreamHTTP2} {
+	for name, protocol := range map[string]compiled.Protocol{"HTTP1": compiled.UpstreamHTTP1, "HTTP2": compiled.UpstreamHTTP2} {
 		cfg.Protocol = protocol
 		t.Run(name, func(t *testing.T) { onFarm(t, cfg, do) })
 	}

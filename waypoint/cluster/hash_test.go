@@ -5,11 +5,11 @@ import (
 	"maps"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-func many(n int) []*program.Endpoint {
-	var out []*program.Endpoint
+func many(n int) []*compiled.Endpoint {
+	var out []*compiled.Endpoint
 	for i := range n {
 		out = append(out, endpoint(fmt.Sprintf("10.0.%d.%d:80", i/250, i%250+1), 1, 0, 0))
 	}
@@ -31,9 +31,9 @@ func hashed(t *testing.T, c *Cluster, n int) map[uint64]string {
 	return out
 }
 
-var hashPolicies = map[string]program.LB{
-	"ring":   {Policy: program.RingHash, MinRingSize: 1024},
-	"maglev": {Policy: program.Maglev, MaglevTable: 65537},
+var hashPolicies = map[string]compiled.LB{
+	"ring":   {Policy: compiled.RingHash, MinRingSize: 1024},
+	"maglev": {Policy: compiled.Maglev, MaglevTable: 65537},
 }
 
 // Equal hashes go to the same host, hosts get their share, and a host that comes takes from the others and moves nothing between
@@ -41,7 +41,7 @@ var hashPolicies = map[string]program.LB{
 func TestConsistentHashing(t *testing.T) {
 	for name, lb := range hashPolicies {
 		t.Run(name, func(t *testing.T) {
-			m, c := single(t, &program.Cluster{Endpoints: many(5), LB: lb})
+			m, c := single(t, &compiled.Cluster{Endpoints: many(5), LB: lb})
 			before := hashed(t, c, 5000)
 			if !maps.Equal(before, hashed(t, c, 5000)) {
 				t.Error("the same hashes went elsewhere")
@@ -55,7 +55,7 @@ func TestConsistentHashing(t *testing.T) {
 					t.Errorf("%s gets %.2f of the hashes", h.Key, s)
 				}
 			}
-			m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": {Name: "c", Endpoints: many(6), LB: lb}}})
+			m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: many(6), LB: lb}}})
 			moved, strayed := 0, 0
 			for hash, k := range hashed(t, c, 5000) {
 				if k != before[hash] {
@@ -74,8 +74,8 @@ func TestConsistentHashing(t *testing.T) {
 
 func TestHashingFollowsWeightAndHealth(t *testing.T) {
 	for name, lb := range hashPolicies {
-		eps := []*program.Endpoint{endpoint("10.0.0.1:80", 1, 0, 0), endpoint("10.0.0.2:80", 3, 0, 0), endpoint("10.0.0.3:80", 4, 0, program.Unhealthy)}
-		_, c := single(t, &program.Cluster{Endpoints: eps, LB: lb})
+		eps := []*compiled.Endpoint{endpoint("10.0.0.1:80", 1, 0, 0), endpoint("10.0.0.2:80", 3, 0, 0), endpoint("10.0.0.3:80", 4, 0, compiled.Unhealthy)}
+		_, c := single(t, &compiled.Cluster{Endpoints: eps, LB: lb})
 		shares := map[string]float64{}
 		for _, k := range hashed(t, c, 20000) {
 			shares[k] += 1.0 / 20000
@@ -89,7 +89,7 @@ func TestHashingFollowsWeightAndHealth(t *testing.T) {
 // Another attempt goes to another host; a request without a hash to any.
 func TestHashingRetriesAndWithoutHash(t *testing.T) {
 	for name, lb := range hashPolicies {
-		_, c := single(t, &program.Cluster{Endpoints: many(4), LB: lb})
+		_, c := single(t, &compiled.Cluster{Endpoints: many(4), LB: lb})
 		stuck := 0
 		for i := range 200 {
 			p := PickContext{Hash: uint64(i) * 0x9e3779b97f4a7c15, HasHash: true}
@@ -113,7 +113,7 @@ func TestHashingRetriesAndWithoutHash(t *testing.T) {
 
 // The places that Envoy gives hosts: xxHash64 of "address_index" on the ring, hash modulo size in the table.
 func TestRingPlaces(t *testing.T) {
-	_, c := single(t, &program.Cluster{Endpoints: many(2), LB: program.LB{Policy: program.RingHash, MinRingSize: 4}})
+	_, c := single(t, &compiled.Cluster{Endpoints: many(2), LB: compiled.LB{Policy: compiled.RingHash, MinRingSize: 4}})
 	r, ok := c.view.Load().levels[0].table().(ring)
 	if !ok || len(r) != 4 {
 		t.Fatalf("a ring of %d points, want 4", len(r))
@@ -137,16 +137,16 @@ func TestRingPlaces(t *testing.T) {
 }
 
 func TestLocalityWeights(t *testing.T) {
-	in := func(addr, zone string, weight uint32, health program.Health) *program.Endpoint {
+	in := func(addr, zone string, weight uint32, health compiled.Health) *compiled.Endpoint {
 		e := endpoint(addr, 1, 0, health)
-		e.Locality, e.LocalityWeight = program.Locality{Zone: zone}, weight
+		e.Locality, e.LocalityWeight = compiled.Locality{Zone: zone}, weight
 		return e
 	}
-	up, down := program.Healthy, program.Unhealthy
-	for _, policy := range []program.LBPolicy{program.Random, program.LeastRequest, program.RoundRobin, program.RingHash, program.Maglev} {
-		lb := program.LB{Policy: policy, LocalityWeighted: true, MinRingSize: 1024, MaglevTable: 65537}
+	up, down := compiled.Healthy, compiled.Unhealthy
+	for _, policy := range []compiled.LBPolicy{compiled.Random, compiled.LeastRequest, compiled.RoundRobin, compiled.RingHash, compiled.Maglev} {
+		lb := compiled.LB{Policy: policy, LocalityWeighted: true, MinRingSize: 1024, MaglevTable: 65537}
 		// Three hosts to one, and yet each locality gets its weight.
-		_, c := single(t, &program.Cluster{LB: lb, Endpoints: []*program.Endpoint{
+		_, c := single(t, &compiled.Cluster{LB: lb, Endpoints: []*compiled.Endpoint{
 			in("10.0.0.1:80", "a", 25, up), in("10.0.0.2:80", "a", 25, up), in("10.0.0.3:80", "a", 25, up), in("10.0.1.1:80", "b", 75, up), in("10.0.2.1:80", "c", 0, up)}})
 		s := share(t, c, 12000)
 		if !near(s["10.0.1.1:80"], 0.75) || s["10.0.2.1:80"] != 0 {
@@ -154,14 +154,14 @@ func TestLocalityWeights(t *testing.T) {
 		}
 	}
 	// Half of b is down: it keeps 1.4 × 0.5 of its weight.
-	lb := program.LB{Policy: program.Random, LocalityWeighted: true}
-	_, c := single(t, &program.Cluster{LB: lb, Endpoints: []*program.Endpoint{
+	lb := compiled.LB{Policy: compiled.Random, LocalityWeighted: true}
+	_, c := single(t, &compiled.Cluster{LB: lb, Endpoints: []*compiled.Endpoint{
 		in("10.0.0.1:80", "a", 50, up), in("10.0.1.1:80", "b", 50, up), in("10.0.1.2:80", "b", 50, down)}})
 	if s := share(t, c, 12000); !near(s["10.0.1.1:80"], 0.7/1.7) {
 		t.Errorf("half of b is down: %v", s)
 	}
 	// No locality has a weight: as if there were none.
-	_, c = single(t, &program.Cluster{LB: lb, Endpoints: []*program.Endpoint{in("10.0.0.1:80", "a", 0, up), in("10.0.1.1:80", "b", 0, up)}})
+	_, c = single(t, &compiled.Cluster{LB: lb, Endpoints: []*compiled.Endpoint{in("10.0.0.1:80", "a", 0, up), in("10.0.1.1:80", "b", 0, up)}})
 	if s := share(t, c, 12000); !near(s["10.0.0.1:80"], 0.5) {
 		t.Errorf("no weights: %v", s)
 	}

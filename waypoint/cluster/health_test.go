@@ -7,13 +7,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // A zone fails, and outlier detection takes its endpoints out one after the other. Whoever is out is not picked any more, from the next pick on, and
 // the others share the load.
 func TestEndpointsThatFailInTurn(t *testing.T) {
-	for _, policy := range []program.LBPolicy{program.LeastRequest, program.RoundRobin, program.RingHash, program.Maglev} {
+	for _, policy := range []compiled.LBPolicy{compiled.LeastRequest, compiled.RoundRobin, compiled.RingHash, compiled.Maglev} {
 		synctest.Test(t, func(t *testing.T) {
 			m, c := failing(2000, policy)
 			defer m.Close()
@@ -43,7 +43,7 @@ func TestEndpointsThatFailInTurn(t *testing.T) {
 // What a level's health decides, such as how much goes to the next priority, follows soon after.
 func TestHealthOfALargeLevelIsKnownSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, c := failing(2000, program.LeastRequest)
+		m, c := failing(2000, compiled.LeastRequest)
 		defer m.Close()
 		for _, h := range c.Hosts()[:50] {
 			report(h, ServerError, ServerError, ServerError)
@@ -60,11 +60,11 @@ func TestHealthOfALargeLevelIsKnownSoon(t *testing.T) {
 }
 
 // failing makes a cluster of n endpoints that may all be ejected.
-func failing(n int, policy program.LBPolicy) (*Manager, *Cluster) {
+func failing(n int, policy compiled.LBPolicy) (*Manager, *Cluster) {
 	o := detection()
 	o.MaxEjectionPercent = 100
 	m := NewManager(Options{})
-	m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": {Name: "c", Endpoints: many(n), Outlier: o, LB: program.LB{Policy: policy, MinRingSize: 1024}}}})
+	m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: many(n), Outlier: o, LB: compiled.LB{Policy: policy, MinRingSize: 1024}}}})
 	return m, m.Get("c")
 }
 
@@ -73,7 +73,7 @@ func BenchmarkEndpointsFailInTurn(b *testing.B) {
 	for _, n := range []int{100, 1000, 10000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
 			for b.Loop() {
-				m, c := failing(n, program.LeastRequest)
+				m, c := failing(n, compiled.LeastRequest)
 				for _, h := range c.Hosts() {
 					report(h, ServerError, ServerError, ServerError)
 					_, _ = c.Pick(&PickContext{})
@@ -88,7 +88,7 @@ func BenchmarkEndpointsFailInTurn(b *testing.B) {
 func BenchmarkOneEndpointChanges(b *testing.B) {
 	for _, n := range []int{100, 1000, 10000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			m, c := failing(n, program.LeastRequest)
+			m, c := failing(n, compiled.LeastRequest)
 			defer m.Close()
 			cfg, one := *c.Config(), many(1)[0]
 			b.ReportAllocs()
@@ -98,7 +98,7 @@ func BenchmarkOneEndpointChanges(b *testing.B) {
 				changed := *one
 				changed.Weight = uint32(i%2 + 1)
 				next.Endpoints[0] = &changed
-				m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": &next}})
+				m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": &next}})
 			}
 		})
 	}

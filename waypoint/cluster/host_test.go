@@ -11,15 +11,15 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // A connection is kept for the next request, and a lease says all that a record wants to know of it.
 func TestConnectionsAreKept(t *testing.T) {
 	told := pod(1)
 	told.Hops[1].Connect.Told = true
-	inBothVersions(t, program.Cluster{Endpoints: []*program.Endpoint{told}}, func(f *farm, h *Host) {
+	inBothVersions(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{told}}, func(f *farm, h *Host) {
 		if _, ok := h.TryAcquire(message.HTTP11, nil); ok || !h.Connected().IsZero() {
 			f.t.Error("a connection before the first request")
 		}
@@ -43,7 +43,7 @@ func TestConnectionsAreKept(t *testing.T) {
 
 // The connection that was used last is used next, so that the others run out. One that the endpoint has closed is passed over.
 func TestWhichIdleConnectionIsUsed(t *testing.T) {
-	onFarm(t, program.Cluster{}, func(f *farm, h *Host) {
+	onFarm(t, compiled.Cluster{}, func(f *farm, h *Host) {
 		for _, l := range []*Lease{f.lease(h, nil), f.lease(h, nil), f.lease(h, nil)} {
 			use(l, "/")
 		}
@@ -61,7 +61,7 @@ func TestWhichIdleConnectionIsUsed(t *testing.T) {
 
 // An answer that nobody waits for must not become that of the next request.
 func TestUnfinishedRequestEndsItsConnection(t *testing.T) {
-	onFarm(t, program.Cluster{}, func(f *farm, h *Host) {
+	onFarm(t, compiled.Cluster{}, func(f *farm, h *Host) {
 		l := f.lease(h, nil)
 		if err := l.Stream.WriteHead(&message.Head{Method: "GET", Authority: "a", Path: "/"}, true); err != nil {
 			f.t.Error(err)
@@ -83,14 +83,14 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 		{125 * time.Second, "2m0s"},
 		{0, "1h0m0s"},
 	} {
-		onFarm(t, program.Cluster{IdleTimeout: c.idle}, func(f *farm, h *Host) {
+		onFarm(t, compiled.Cluster{IdleTimeout: c.idle}, func(f *farm, h *Host) {
 			time.Sleep(time.Second / 2)
 			f.goesOn(h, nil, "1")
 			time.Sleep(61 * time.Minute)
 			f.wantConnections(h, "closed at "+c.want)
 		})
 	}
-	inBothVersions(t, program.Cluster{IdleTimeout: 5 * time.Second}, func(f *farm, h *Host) {
+	inBothVersions(t, compiled.Cluster{IdleTimeout: 5 * time.Second}, func(f *farm, h *Host) {
 		for range 4 { // each request begins the time anew
 			f.goesOn(h, nil, "1")
 			time.Sleep(3100 * time.Millisecond)
@@ -102,14 +102,14 @@ func TestIdleConnectionsAreClosed(t *testing.T) {
 
 // A cluster whose idle timeout has become long is not looked at each second any more, nor is one that has gone.
 func TestOnlyShortTimeoutsAreLookedAtOften(t *testing.T) {
-	onFarm(t, program.Cluster{IdleTimeout: time.Second}, func(f *farm, _ *Host) {
+	onFarm(t, compiled.Cluster{IdleTimeout: time.Second}, func(f *farm, _ *Host) {
 		for _, idle := range []time.Duration{0, shortIdle, shortIdle + 1, 1} {
-			f.push(func(c *program.Cluster) { c.IdleTimeout = idle })
+			f.push(func(c *compiled.Cluster) { c.IdleTimeout = idle })
 			if want := idle == shortIdle || idle == 1; f.m.hasty[f.c] != want || len(f.m.hasty) > 0 != want {
 				f.t.Errorf("idle timeout %v: looked at each second: %v", idle, !want)
 			}
 		}
-		f.m.Update(&program.Program{})
+		f.m.Update(&compiled.Program{})
 		if f.m.Prune(); len(f.m.hasty) > 0 {
 			f.t.Error("a cluster that has gone is looked at")
 		}
@@ -123,7 +123,7 @@ func (grown) Grown() int64 { return 1 }
 
 // An idle tunnel does not keep a large window from others for long.
 func TestIdleConnectionGivesItsWindowBack(t *testing.T) {
-	onFarm(t, program.Cluster{}, func(f *farm, h *Host) {
+	onFarm(t, compiled.Cluster{}, func(f *farm, h *Host) {
 		large, usual := f.lease(h, nil), f.lease(h, nil)
 		large.c.conn = grown{large.c.conn}
 		use(large, "/")
@@ -134,7 +134,7 @@ func TestIdleConnectionGivesItsWindowBack(t *testing.T) {
 }
 
 func TestMaxConnectionDuration(t *testing.T) {
-	inBothVersions(t, program.Cluster{MaxConnectionDuration: 5 * time.Second}, func(f *farm, h *Host) {
+	inBothVersions(t, compiled.Cluster{MaxConnectionDuration: 5 * time.Second}, func(f *farm, h *Host) {
 		f.goesOn(h, nil, "1")
 		time.Sleep(4 * time.Second)
 		f.goesOn(h, nil, "1")
@@ -155,17 +155,17 @@ func TestConnectionsAndPushes(t *testing.T) {
 	heavier := pod(1)
 	heavier.Weight = 2
 	for name, c := range map[string]struct {
-		change func(*program.Cluster)
+		change func(*compiled.Cluster)
 		kept   bool
 	}{
-		"another weight":    {func(c *program.Cluster) { c.Endpoints = []*program.Endpoint{heavier} }, true},
-		"another endpoint":  {func(c *program.Cluster) { c.Endpoints = append(c.Endpoints, pod(2)) }, true},
-		"another way":       {func(c *program.Cluster) { c.Endpoints = []*program.Endpoint{otherWay} }, false},
-		"names are checked": {func(c *program.Cluster) { c.AutoSANValidation = true }, false},
-		"other heads":       {func(c *program.Cluster) { c.Heads.MaxFields = 50 }, false},
+		"another weight":    {func(c *compiled.Cluster) { c.Endpoints = []*compiled.Endpoint{heavier} }, true},
+		"another endpoint":  {func(c *compiled.Cluster) { c.Endpoints = append(c.Endpoints, pod(2)) }, true},
+		"another way":       {func(c *compiled.Cluster) { c.Endpoints = []*compiled.Endpoint{otherWay} }, false},
+		"names are checked": {func(c *compiled.Cluster) { c.AutoSANValidation = true }, false},
+		"other heads":       {func(c *compiled.Cluster) { c.Heads.MaxFields = 50 }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			onFarm(t, program.Cluster{}, func(f *farm, h *Host) {
+			onFarm(t, compiled.Cluster{}, func(f *farm, h *Host) {
 				busy := f.lease(h, nil)
 				f.goesOn(h, nil, "2")
 				f.push(c.change)
@@ -178,10 +178,10 @@ func TestConnectionsAndPushes(t *testing.T) {
 				}
 				f.wantConnections(h, "closed at 0s", "closed at 0s")
 				f.goesOn(h, nil, "3")
-				f.push(func(*program.Cluster) {})
+				f.push(func(*compiled.Cluster) {})
 				f.goesOn(h, nil, "3")
 			})
-			onFarm(t, program.Cluster{Protocol: program.UpstreamHTTP2}, func(f *farm, h *Host) {
+			onFarm(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *farm, h *Host) {
 				f.goesOn(h, nil, "1")
 				f.push(c.change)
 				f.goesOn(h, nil, map[bool]string{true: "1", false: "2"}[c.kept])
@@ -196,11 +196,11 @@ func TestConnectionsAndPushes(t *testing.T) {
 
 // A connection that is being made in the old way carries no request.
 func TestWayChangesWhileConnecting(t *testing.T) {
-	inBothVersions(t, program.Cluster{}, func(f *farm, h *Host) {
+	inBothVersions(t, compiled.Cluster{}, func(f *farm, h *Host) {
 		f.opens(500*time.Millisecond, false)
 		time.AfterFunc(100*time.Millisecond, func() {
-			f.push(func(c *program.Cluster) {
-				c.Endpoints = []*program.Endpoint{pod(1)}
+			f.push(func(c *compiled.Cluster) {
+				c.Endpoints = []*compiled.Endpoint{pod(1)}
 				c.Endpoints[0].Hops[1].Connect.Authority = "new:80"
 			})
 		})
@@ -215,19 +215,19 @@ func TestWayChangesWhileConnecting(t *testing.T) {
 
 // What lasts may go on unless TLS has come to protect its endpoint, or has become stricter.
 func TestWhichWaysHold(t *testing.T) {
-	hops := func(key string) []program.Hop {
+	hops := func(key string) []compiled.Hop {
 		if key == "" {
-			return []program.Hop{{Dial: "10.0.0.1:80"}}
+			return []compiled.Hop{{Dial: "10.0.0.1:80"}}
 		}
-		return []program.Hop{{Dial: "10.0.0.1:80"}, {TLS: &program.ClientTLS{Key: key}}}
+		return []compiled.Hop{{Dial: "10.0.0.1:80"}, {TLS: &compiled.ClientTLS{Key: key}}}
 	}
-	kinds := map[string]func(c *program.Cluster, key string){
-		"listed": func(c *program.Cluster, key string) { c.Endpoints = []*program.Endpoint{{Key: "e", Hops: hops(key)}} },
-		"by address": func(c *program.Cluster, key string) {
-			c.OriginalDst = &program.OriginalDst{Hops: func(netip.AddrPort) []program.Hop { return hops(key) }}
+	kinds := map[string]func(c *compiled.Cluster, key string){
+		"listed": func(c *compiled.Cluster, key string) { c.Endpoints = []*compiled.Endpoint{{Key: "e", Hops: hops(key)}} },
+		"by address": func(c *compiled.Cluster, key string) {
+			c.OriginalDst = &compiled.OriginalDst{Hops: func(netip.AddrPort) []compiled.Hop { return hops(key) }}
 		},
-		"by name": func(c *program.Cluster, key string) {
-			c.Dynamic = &program.Dynamic{Hops: hops(key)[1:], Port: 80, MaxNames: 1, MaxWaiting: 1, Refresh: time.Hour}
+		"by name": func(c *compiled.Cluster, key string) {
+			c.Dynamic = &compiled.Dynamic{Hops: hops(key)[1:], Port: 80, MaxNames: 1, MaxWaiting: 1, Refresh: time.Hour}
 		},
 	}
 	for _, c := range []struct {
@@ -235,7 +235,7 @@ func TestWhichWaysHold(t *testing.T) {
 		checks, holds bool
 	}{{"", "", false, true}, {"", "", true, true}, {"", "a", false, false}, {"a", "", false, true}, {"a", "a", false, true}, {"a", "a", true, false}, {"a", "b", false, false}} {
 		for kind, set := range kinds {
-			var cfg program.Cluster
+			var cfg compiled.Cluster
 			set(&cfg, c.before)
 			onFarm(t, cfg, func(f *farm, _ *Host) {
 				pick := func() *Host {
@@ -247,10 +247,10 @@ func TestWhichWaysHold(t *testing.T) {
 				}
 				old := pick()
 				way := old.Way()
-				if f.push(func(*program.Cluster) {}); pick() != old || old.closed {
+				if f.push(func(*compiled.Cluster) {}); pick() != old || old.closed {
 					f.t.Errorf("%s: a push that changes nothing forgets the host", kind)
 				}
-				f.push(func(next *program.Cluster) { set(next, c.after); next.AutoSANValidation = c.checks })
+				f.push(func(next *compiled.Cluster) { set(next, c.after); next.AutoSANValidation = c.checks })
 				now := pick()
 				if way.Holds() != c.holds || !now.Way().Holds() || lastTLS(now.Endpoint().Hops) != c.after || old.closed != (kind != "listed") {
 					f.t.Errorf("%s, %+v: holds %v, the old host is closed: %v", kind, c, way.Holds(), old.closed)
@@ -266,16 +266,16 @@ func TestWhichWaysHold(t *testing.T) {
 // An endpoint that goes, alone or with its cluster, keeps no connection. What is under way finishes.
 func TestEndpointThatGoes(t *testing.T) {
 	for name, goes := range map[string]func(*farm){
-		"alone": func(f *farm) { f.push(func(c *program.Cluster) { c.Endpoints = []*program.Endpoint{pod(2)} }) },
+		"alone": func(f *farm) { f.push(func(c *compiled.Cluster) { c.Endpoints = []*compiled.Endpoint{pod(2)} }) },
 		"pruned": func(f *farm) {
-			f.m.Update(&program.Program{Clusters: map[string]*program.Cluster{"other": {Name: "other", Endpoints: many(1)}}})
+			f.m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"other": {Name: "other", Endpoints: many(1)}}})
 			if f.m.Prune(); len(f.m.All()) != 1 || len(f.m.Get("other").Hosts()) != 1 {
 				f.t.Errorf("clusters %v", f.m.All())
 			}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			onFarm(t, program.Cluster{}, func(f *farm, h *Host) {
+			onFarm(t, compiled.Cluster{}, func(f *farm, h *Host) {
 				busy := f.lease(h, nil)
 				f.goesOn(h, nil, "2")
 				goes(f)
@@ -288,8 +288,8 @@ func TestEndpointThatGoes(t *testing.T) {
 			})
 		})
 	}
-	onFarm(t, program.Cluster{Protocol: program.UpstreamHTTP2}, func(f *farm, h *Host) {
-		f.push(func(c *program.Cluster) { c.Endpoints = nil })
+	onFarm(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *farm, h *Host) {
+		f.push(func(c *compiled.Cluster) { c.Endpoints = nil })
 		if _, err := h.Acquire(context.Background(), message.HTTP2, nil); err == nil || f.m.TunnelConns() != 0 {
 			f.t.Errorf("a connection of HTTP/2 that nobody would close: %v", err)
 		}
@@ -298,7 +298,7 @@ func TestEndpointThatGoes(t *testing.T) {
 
 // The addresses that clients ask for are forgotten when they have had neither a request nor a connection for a minute.
 func TestDestinationsAreForgotten(t *testing.T) {
-	to := &program.OriginalDst{Hops: func(netip.AddrPort) []program.Hop { return pod(1).Hops }, Display: func(a netip.AddrPort) string { return "via/" + a.String() }}
+	to := &compiled.OriginalDst{Hops: func(netip.AddrPort) []compiled.Hop { return pod(1).Hops }, Display: func(a netip.AddrPort) string { return "via/" + a.String() }}
 	for _, c := range []struct {
 		what  string
 		do    func(*farm, *Host)
@@ -309,7 +309,7 @@ func TestDestinationsAreForgotten(t *testing.T) {
 		{"an idle connection", func(f *farm, h *Host) { use(f.lease(h, nil), "/") }, 5 * time.Minute},
 		{"a request", func(_ *farm, h *Host) { h.Begin(); time.AfterFunc(175*time.Second, h.End) }, 3 * time.Minute},
 	} {
-		onFarm(t, program.Cluster{OriginalDst: to, IdleTimeout: 5 * time.Minute}, func(f *farm, _ *Host) {
+		onFarm(t, compiled.Cluster{OriginalDst: to, IdleTimeout: 5 * time.Minute}, func(f *farm, _ *Host) {
 			pick := &PickContext{OriginalDst: netip.MustParseAddrPort("10.0.0.1:80")}
 			h, _ := f.c.Pick(pick)
 			if e := h.Endpoint(); h.Display() != "via/10.0.0.1:80" || e.Address != pick.OriginalDst || e.Weight != 1 {
@@ -332,14 +332,14 @@ func TestDestinationsAreForgotten(t *testing.T) {
 // Of the idle connections that belong to single names the oldest gives way: to the hundredth other one, or at max_connections.
 func TestBoundConnectionsGiveWay(t *testing.T) {
 	name := func(i int) *Binding { return &Binding{Server: fmt.Sprint(i)} }
-	onFarm(t, program.Cluster{}, func(f *farm, h *Host) {
+	onFarm(t, compiled.Cluster{}, func(f *farm, h *Host) {
 		for i := 1; i <= maxBound+1; i++ {
 			f.goesOn(h, name(i), fmt.Sprint(i))
 		}
 		f.wantConnections(h, append([]string{"closed at 0s"}, slices.Repeat([]string{"open"}, maxBound)...)...)
 		f.goesOn(h, name(2), "2")
 	})
-	onFarm(t, program.Cluster{Limits: program.CircuitBreakers{MaxConnections: 1}}, func(f *farm, h *Host) {
+	onFarm(t, compiled.Cluster{Limits: compiled.CircuitBreakers{MaxConnections: 1}}, func(f *farm, h *Host) {
 		f.goesOn(h, name(1), "1")
 		busy := f.lease(h, name(2))
 		f.wantConnections(h, "closed at 0s", "open")
@@ -348,7 +348,7 @@ func TestBoundConnectionsGiveWay(t *testing.T) {
 		}
 		busy.Release()
 	})
-	onFarm(t, program.Cluster{Protocol: program.UpstreamHTTP2}, func(f *farm, h *Host) {
+	onFarm(t, compiled.Cluster{Protocol: compiled.UpstreamHTTP2}, func(f *farm, h *Host) {
 		for i := 1; i < maxBound; i++ {
 			go use(f.lease(h, name(i)), "/slow")
 			synctest.Wait()
@@ -365,8 +365,8 @@ func TestBoundConnectionsGiveWay(t *testing.T) {
 }
 
 func TestLimitsOfAnswers(t *testing.T) {
-	for _, heads := range []program.AnswerHeads{{MaxFields: 1}, {MaxBytes: 1024}} {
-		inBothVersions(t, program.Cluster{Heads: heads}, func(f *farm, h *Host) {
+	for _, heads := range []compiled.AnswerHeads{{MaxFields: 1}, {MaxBytes: 1024}} {
+		inBothVersions(t, compiled.Cluster{Heads: heads}, func(f *farm, h *Host) {
 			if got := use(f.lease(h, nil), "/long"); !strings.Contains(got, "head") {
 				f.t.Errorf("%+v: %s", heads, got)
 			}
@@ -376,8 +376,8 @@ func TestLimitsOfAnswers(t *testing.T) {
 
 func TestWhichVersionIsSpoken(t *testing.T) {
 	one, two := message.HTTP11, message.HTTP2
-	for protocol, want := range map[program.Protocol][2]message.Version{program.UpstreamHTTP1: {one, one}, program.UpstreamHTTP2: {two, two}, program.UseDownstream: {one, two}} {
-		onFarm(t, program.Cluster{Protocol: protocol}, func(f *farm, h *Host) {
+	for protocol, want := range map[compiled.Protocol][2]message.Version{compiled.UpstreamHTTP1: {one, one}, compiled.UpstreamHTTP2: {two, two}, compiled.UseDownstream: {one, two}} {
+		onFarm(t, compiled.Cluster{Protocol: protocol}, func(f *farm, h *Host) {
 			for i, client := range []message.Version{one, two} {
 				l, err := h.Acquire(context.Background(), client, nil)
 				if err != nil || l.Stream.Version() != want[i] || l.Told() != nil {

@@ -4,14 +4,14 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 func weighted(weights ...uint32) *hostSet {
 	g := &hostSet{}
 	for i, w := range weights {
 		h := &Host{Key: fmt.Sprint(i)}
-		h.setEndpoint(&program.Endpoint{Key: h.Key, Weight: w}, false)
+		h.setEndpoint(&compiled.Endpoint{Key: h.Key, Weight: w}, false)
 		g.add(h)
 	}
 	return g

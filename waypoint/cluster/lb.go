@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // PickContext is what load balancing knows of a request or connection.
@@ -94,7 +94,7 @@ func (c *Cluster) pickOriginal(v *view, p *PickContext) (*Host, error) {
 		display = o.Display(dst)
 	}
 	h := &Host{cluster: c, Key: dst.String()}
-	h.setEndpoint(&program.Endpoint{Key: h.Key, Display: display, Address: dst, Weight: 1, Hops: o.Hops(dst)}, false)
+	h.setEndpoint(&compiled.Endpoint{Key: h.Key, Display: display, Address: dst, Weight: 1, Hops: o.Hops(dst)}, false)
 	got, _ := v.original.LoadOrStore(dst, h)
 	return got.(*Host), nil
 }
@@ -139,7 +139,7 @@ func (v *view) choose(draw float64, skip uint16) *level {
 // draw picks by what the levels know.
 func (c *Cluster) draw(v *view, p *PickContext, attempt int) *Host {
 	switch v.cfg.LB.Policy {
-	case program.RingHash, program.Maglev:
+	case compiled.RingHash, compiled.Maglev:
 		return v.pickHashed(p, attempt)
 	}
 	chosen := v.choose(rand.Float64(), p.SkipPriorities)
@@ -150,7 +150,7 @@ func (c *Cluster) draw(v *view, p *PickContext, attempt int) *Host {
 	if len(l.hosts) == 1 {
 		return l.hosts[0]
 	}
-	if lb := &v.cfg.LB; lb.Policy != program.RoundRobin && lb.Policy != program.Random && lb.Policy != program.ByLoad {
+	if lb := &v.cfg.LB; lb.Policy != compiled.RoundRobin && lb.Policy != compiled.Random && lb.Policy != compiled.ByLoad {
 		return l.leastRequest(lb, &c.rr)
 	}
 	h := c.pickFrom(v, l)
@@ -170,7 +170,7 @@ func (c *Cluster) draw(v *view, p *PickContext, attempt int) *Host {
 const slowStartDraws = 16
 
 // warmth is the part of its share that a host gets as yet: drawing again with the rest gives each host weight × warmth.
-func (h *Host) warmth(s *program.SlowStart) float64 {
+func (h *Host) warmth(s *compiled.SlowStart) float64 {
 	age := time.Since(h.born)
 	if age >= s.Window {
 		return 1
@@ -182,12 +182,12 @@ func (h *Host) warmth(s *program.SlowStart) float64 {
 // active requests. It does not apply slow start.
 func (c *Cluster) pickFrom(v *view, l *hostSet) *Host {
 	switch v.cfg.LB.Policy {
-	case program.RoundRobin:
+	case compiled.RoundRobin:
 		if l.uniform() {
 			return l.hosts[c.rr.Add(1)%uint64(len(l.hosts))]
 		}
 		return l.evenly(c.rr.Add(1))
-	case program.ByLoad:
+	case compiled.ByLoad:
 		return l.inTurn(&c.rr, v.cfg.LB.Loads)
 	default:
 		return l.hosts[rand.IntN(len(l.hosts))]

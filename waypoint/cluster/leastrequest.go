@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // maxCandidates limits how many hosts a weighted pick compares, so that its cost
@@ -18,7 +18,7 @@ const maxCandidates = 32
 // Like Envoy, it has two modes. If all weights are equal, it returns the least
 // busy of ChoiceCount random hosts. If they differ, or a host is in slow start,
 // each host gets traffic in proportion to weight / (active requests + 1).
-func (g *hostSet) leastRequest(lb *program.LB, turn *atomic.Uint64) *Host {
+func (g *hostSet) leastRequest(lb *compiled.LB, turn *atomic.Uint64) *Host {
 	slowStart := lb.SlowStart
 	if slowStart != nil && time.Since(g.newest) >= slowStart.Window {
 		slowStart = nil
@@ -37,7 +37,7 @@ func (g *hostSet) leastRequest(lb *program.LB, turn *atomic.Uint64) *Host {
 
 // byEffectiveWeight picks a host in proportion to its weight, reduced by its
 // active requests and by slow start. slowStart may be nil.
-func (g *hostSet) byEffectiveWeight(slowStart *program.SlowStart, turn uint64) *Host {
+func (g *hostSet) byEffectiveWeight(slowStart *compiled.SlowStart, turn uint64) *Host {
 	var candidates [maxCandidates]*Host
 	var upTo [maxCandidates]float64
 	n, sum := min(len(g.hosts), maxCandidates), 0.0

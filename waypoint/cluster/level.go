@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // level is one priority.
@@ -37,7 +37,7 @@ type locality struct {
 const overprovisioning = 1.4
 
 // levelsLocked sorts hosts by priority and leaves out those that must not be picked.
-func (c *Cluster) levelsLocked(hosts []*Host, cfg *program.Cluster) []level {
+func (c *Cluster) levelsLocked(hosts []*Host, cfg *compiled.Cluster) []level {
 	c.late.Store(0)
 	avoid(hosts, c.ejected, cfg.Outlier)
 	lb := &cfg.LB
@@ -47,7 +47,7 @@ func (c *Cluster) levelsLocked(hosts []*Host, cfg *program.Cluster) []level {
 		for len(ls) <= p {
 			ls = append(ls, level{})
 		}
-		if h.Endpoint().Health == program.Draining {
+		if h.Endpoint().Health == compiled.Draining {
 			ls[p].draining++
 		} else {
 			ls[p].total++
@@ -72,17 +72,17 @@ func (c *Cluster) levelsLocked(hosts []*Host, cfg *program.Cluster) []level {
 		if lb.LocalityWeighted && !l.panicked {
 			l.byLocality(hosts, uint32(i))
 		}
-		if lb.Policy == program.ByLoad {
+		if lb.Policy == compiled.ByLoad {
 			l.turns = &turns{}
 			for k := range l.localities {
 				l.localities[k].turns = &turns{}
 			}
 		}
 		switch shares := l.shares; lb.Policy {
-		case program.RingHash:
+		case compiled.RingHash:
 			all, size := shares(), lb.MinRingSize
 			l.table = sync.OnceValue(func() table { return newRing(all, size) })
-		case program.Maglev:
+		case compiled.Maglev:
 			all, size := shares(), lb.MaglevTable
 			l.table = sync.OnceValue(func() table { return newMaglev(all, size) })
 		}
@@ -123,7 +123,7 @@ func assessHealth(levels []level, panicThreshold float64) {
 // byLocality divides the level. Localities without weight or without a usable host get nothing; if none is left, as when no
 // locality has a weight, the level is not divided.
 func (l *level) byLocality(hosts []*Host, priority uint32) {
-	index := map[program.Locality]int{}
+	index := map[compiled.Locality]int{}
 	var all []locality
 	for _, h := range hosts {
 		ep := h.Endpoint()
@@ -136,7 +136,7 @@ func (l *level) byLocality(hosts []*Host, priority uint32) {
 			index[ep.Locality] = i
 			all = append(all, locality{config: ep.LocalityWeight})
 		}
-		if ep.Health != program.Draining {
+		if ep.Health != compiled.Draining {
 			all[i].total++
 		}
 		if h.usable() {

@@ -12,9 +12,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/sockbuf"
 )
 
@@ -28,7 +28,7 @@ type Options struct {
 	SocketBuffers *sockbuf.Budget
 	// ClientTLS makes the tls.Config for an upstream context and the names of one connection. It is asked once per connection;
 	// certificates and roots are those in force at that moment.
-	ClientTLS func(*program.ClientTLS, identity.ConnectionOptions) (*tls.Config, error)
+	ClientTLS func(*compiled.ClientTLS, identity.ConnectionOptions) (*tls.Config, error)
 	// Dialer dials TCP; nil: a net.Dialer with keep-alive.
 	Dialer interface {
 		DialContext(ctx context.Context, network, address string) (net.Conn, error)
@@ -47,8 +47,8 @@ type Manager struct {
 	tunnels *Pool // HTTP/2 connections that carry CONNECT tunnels, by hops
 
 	mu       sync.Mutex
-	links    atomic.Uint64               // connections to endpoints so far
-	adopted  map[string]*program.Cluster // of the Program that was adopted last
+	links    atomic.Uint64                // connections to endpoints so far
+	adopted  map[string]*compiled.Cluster // of the Program that was adopted last
 	clusters atomic.Pointer[map[string]*Cluster]
 	hasty    map[*Cluster]bool // those whose idle connections are looked at each second
 	ctx      context.Context   // of what nobody waits for; ends with the manager
@@ -91,11 +91,11 @@ func (m *Manager) TunnelConns() int { return m.tunnels.Conns() }
 
 // Update adopts a Program's clusters: known ones get the new configuration and keep their state. Clusters that the Program does
 // not have stay until Prune, because requests that began with the Program before may still be on their way to them.
-func (m *Manager) Update(p *program.Program) { m.UpdateOnly(p, maps.Keys(p.Clusters)) }
+func (m *Manager) Update(p *compiled.Program) { m.UpdateOnly(p, maps.Keys(p.Clusters)) }
 
 // UpdateOnly is [Manager.Update] for a caller who knows that no other cluster differs from the last Program that was adopted. It
 // costs what it is given.
-func (m *Manager) UpdateOnly(p *program.Program, names iter.Seq[string]) {
+func (m *Manager) UpdateOnly(p *compiled.Program, names iter.Seq[string]) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	clusters := p.Clusters
@@ -132,7 +132,7 @@ func (m *Manager) UpdateOnly(p *program.Program, names iter.Seq[string]) {
 
 func (m *Manager) newCluster(name string) *Cluster {
 	c := &Cluster{Name: name, m: m, hosts: map[string]*Host{}}
-	c.view.Store(&view{cfg: &program.Cluster{Name: name}})
+	c.view.Store(&view{cfg: &compiled.Cluster{Name: name}})
 	return c
 }
 

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/net/dns/dnsmessage"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // leads is the address that a name leads to, or the error.
@@ -40,7 +40,7 @@ func TestWhenChosenNamesAreLookedUp(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				z := newZone(map[string][]string{"a.example.com": {"198.51.100.1"}})
 				z.ttl = ttl
-				cluster := wild(t, z, Options{}, func(d *program.Dynamic) { d.Refresh, d.MinRefresh, d.MaxWaiting = time.Minute, 5*time.Second, 1 })
+				cluster := wild(t, z, Options{}, func(d *compiled.Dynamic) { d.Refresh, d.MinRefresh, d.MaxWaiting = time.Minute, 5*time.Second, 1 })
 				leads(cluster, "a.example.com")
 				z.set("a.example.com", "198.51.100.2")
 				time.Sleep(holds + c.after)
@@ -58,7 +58,7 @@ func TestWhenChosenNamesAreLookedUp(t *testing.T) {
 // The name that was used last the longest time ago gives way to a new one, and all are forgotten in time; but none that has a request.
 func TestWhichNamesAreRemembered(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := wild(t, newZone(nil), Options{}, func(d *program.Dynamic) { d.Under, d.Forget = "", time.Minute })
+		c := wild(t, newZone(nil), Options{}, func(d *compiled.Dynamic) { d.Under, d.Forget = "", time.Minute })
 		hosts := map[int]*Host{}
 		use := func(numbers ...int) (err error) {
 			for _, n := range numbers {
@@ -130,16 +130,16 @@ func TestNamesOfAClusterAndPushes(t *testing.T) {
 		z := newZone(map[string][]string{"a": {"192.0.2.2", "192.0.2.1"}, "b": {"192.0.2.3"}})
 		m := NewManager(Options{Resolver: z, Logger: slog.New(slog.DiscardHandler)})
 		defer m.Close()
-		tls := program.Hop{TLS: &program.ClientTLS{Key: "tls"}}
+		tls := compiled.Hop{TLS: &compiled.ClientTLS{Key: "tls"}}
 		push := func(names ...string) {
-			cfg := &program.Cluster{Endpoints: many(1)}
+			cfg := &compiled.Cluster{Endpoints: many(1)}
 			if len(names) > 0 {
-				cfg.DNS = &program.DNS{RefreshRate: time.Minute}
+				cfg.DNS = &compiled.DNS{RefreshRate: time.Minute}
 			}
 			for _, n := range names {
-				cfg.DNS.Names = append(cfg.DNS.Names, program.DNSName{Host: n, Port: 443, Template: program.Endpoint{Hostname: n, Hops: []program.Hop{tls}}})
+				cfg.DNS.Names = append(cfg.DNS.Names, compiled.DNSName{Host: n, Port: 443, Template: compiled.Endpoint{Hostname: n, Hops: []compiled.Hop{tls}}})
 			}
-			m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": cfg}})
+			m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": cfg}})
 		}
 		want := func(when, endpoints string, a, b int) {
 			t.Helper()
@@ -187,7 +187,7 @@ func TestRequestWaitsForTheFirstAnswer(t *testing.T) {
 			time.AfterFunc(takes, func() { close(z.slow) })
 			m := NewManager(Options{Resolver: z})
 			defer m.Close()
-			m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": {DNS: &program.DNS{Names: []program.DNSName{{Host: "a", Port: 80}}}}}})
+			m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {DNS: &compiled.DNS{Names: []compiled.DNSName{{Host: "a", Port: 80}}}}}})
 			start := time.Now()
 			if got := leads(m.Get("c"), "") + " after " + time.Since(start).String(); got != want {
 				t.Errorf("%s, want %s", got, want)

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // Outcome is what became of a request, or of a TCP session's beginning, for outlier detection.
@@ -191,14 +191,14 @@ func (c *Cluster) ejectLocked(v *view, h *Host, members int) bool {
 }
 
 // reviewLocked sees to it that a review comes.
-func (c *Cluster) reviewLocked(cfg *program.OutlierDetection) {
+func (c *Cluster) reviewLocked(cfg *compiled.OutlierDetection) {
 	if !c.reviewing.Swap(true) {
 		time.AfterFunc(interval(cfg), c.review)
 	}
 }
 
 // interval is how often ejections are looked at; Envoy's default is 10 s, which config has filled in.
-func interval(cfg *program.OutlierDetection) time.Duration {
+func interval(cfg *compiled.OutlierDetection) time.Duration {
 	return max(cfg.Interval, time.Millisecond)
 }
 

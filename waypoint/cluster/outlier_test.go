@@ -5,18 +5,18 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
-func detection() *program.OutlierDetection {
-	return &program.OutlierDetection{
+func detection() *compiled.OutlierDetection {
+	return &compiled.OutlierDetection{
 		Consecutive5xx: 3, EnforceConsecutive5xx: 100, ConsecutiveGatewayFailure: 2, ConsecutiveLocalOriginFailure: 2, EnforceLocalOrigin: 100,
 		Interval: 10 * time.Second, BaseEjectionTime: 30 * time.Second, MaxEjectionTime: 70 * time.Second, MaxEjectionPercent: 50,
 	}
 }
 
 // clock runs f with a clock of its own and a cluster of four hosts.
-func clock(t *testing.T, o *program.OutlierDetection, f func(m *Manager, c *Cluster)) {
+func clock(t *testing.T, o *compiled.OutlierDetection, f func(m *Manager, c *Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(*testing.T) {
 		m := NewManager(Options{})
@@ -26,8 +26,8 @@ func clock(t *testing.T, o *program.OutlierDetection, f func(m *Manager, c *Clus
 	})
 }
 
-func four(o *program.OutlierDetection) *program.Program {
-	return &program.Program{Clusters: map[string]*program.Cluster{"c": {Name: "c", Endpoints: many(4), Outlier: o}}}
+func four(o *compiled.OutlierDetection) *compiled.Program {
+	return &compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: many(4), Outlier: o}}}
 }
 
 func report(h *Host, outcomes ...Outcome) {
@@ -42,7 +42,7 @@ func TestConsecutiveFailuresEject(t *testing.T) {
 	gateway.EnforceGatewayFailure, gateway.EnforceConsecutive5xx = 100, 0
 	for _, tt := range []struct {
 		name     string
-		cfg      *program.OutlierDetection
+		cfg      *compiled.OutlierDetection
 		outcomes []Outcome
 		want     bool
 	}{

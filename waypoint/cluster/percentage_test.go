@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // A host of which half of the answers in an interval are errors is ejected, though no two come in a row; not so when it has had too few
@@ -29,8 +29,8 @@ func TestFailurePercentage(t *testing.T) {
 			m := NewManager(Options{})
 			defer m.Close()
 			o := detection()
-			o.FailurePercentage = &program.FailurePercentage{Threshold: tt.threshold, MinRequests: 50, MinHosts: 5, Enforce: tt.enforce}
-			m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": {Name: "c", Endpoints: many(tt.hosts), Outlier: o}}})
+			o.FailurePercentage = &compiled.FailurePercentage{Threshold: tt.threshold, MinRequests: 50, MinHosts: 5, Enforce: tt.enforce}
+			m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: many(tt.hosts), Outlier: o}}})
 			c := m.Get("c")
 			for i, h := range c.Hosts() {
 				for k := range tt.requests {
@@ -71,7 +71,7 @@ func TestFailurePercentageOfConnections(t *testing.T) {
 		defer m.Close()
 		o := detection()
 		o.SplitLocalOrigin, o.EnforceLocalOrigin = true, 0
-		o.FailurePercentage = &program.FailurePercentage{Threshold: 85, MinRequests: 10, MinHosts: 4, EnforceLocal: 100}
+		o.FailurePercentage = &compiled.FailurePercentage{Threshold: 85, MinRequests: 10, MinHosts: 4, EnforceLocal: 100}
 		m.Update(four(o))
 		c := m.Get("c")
 		for _, h := range c.Hosts() {

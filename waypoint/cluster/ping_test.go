@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // path is a connection that may lose what is sent on it.
@@ -56,9 +56,9 @@ func TestDeadConnectionIsReplaced(t *testing.T) {
 		n := &node{}
 		m := NewManager(Options{Dialer: n})
 		defer m.Close()
-		ep := endpoint("10.0.0.1:80", 1, 0, program.Healthy)
-		ep.Hops = []program.Hop{{Dial: "10.0.0.1:15008"}, {Connect: &program.Connect{Authority: "10.0.0.1:80"}}}
-		m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": {Name: "c", ConnectTimeout: 10 * time.Second, Endpoints: []*program.Endpoint{ep}}}})
+		ep := endpoint("10.0.0.1:80", 1, 0, compiled.Healthy)
+		ep.Hops = []compiled.Hop{{Dial: "10.0.0.1:15008"}, {Connect: &compiled.Connect{Authority: "10.0.0.1:80"}}}
+		m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", ConnectTimeout: 10 * time.Second, Endpoints: []*compiled.Endpoint{ep}}}})
 		h := m.Get("c").Hosts()[0]
 		tunnel := func(longest time.Duration) message.Conn {
 			t.Helper()

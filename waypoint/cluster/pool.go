@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // maxStreams is how many streams a pool puts on one connection: what Envoy and ztunnel do, and what both advertise at least.
@@ -96,8 +96,8 @@ func (c *poolConn) open() (*h2.Stream, error) {
 
 // poolConfig is what a connection is made with.
 type poolConfig struct {
-	http2       program.HTTP2
-	heads       program.AnswerHeads
+	http2       compiled.HTTP2
+	heads       compiled.AnswerHeads
 	idle        time.Duration
 	maxRequests uint32
 	maxAge      time.Duration // 0: none

@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // tunnel opens one to h.
@@ -46,7 +46,7 @@ func (f *farm) wantNodes(made, open, pooled int) {
 
 // The tunnels to all pods of a node share a connection, a hundred of them.
 func TestTunnelsShareAConnection(t *testing.T) {
-	onFarm(t, program.Cluster{Endpoints: []*program.Endpoint{pod(1), pod(2)}}, func(f *farm, _ *Host) {
+	onFarm(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{pod(1), pod(2)}}, func(f *farm, _ *Host) {
 		for i := range maxStreams {
 			f.tunnel(f.c.Hosts()[i%2])
 		}
@@ -66,7 +66,7 @@ func TestTunnelsShareAConnection(t *testing.T) {
 func TestWhenConnectionsOfTunnelsEnd(t *testing.T) {
 	limited := pod(1)
 	limited.Hops[1].MaxRequests, limited.Hops[1].IdleTimeout = 2, 5*time.Minute
-	onFarm(t, program.Cluster{Endpoints: []*program.Endpoint{limited}}, func(f *farm, h *Host) {
+	onFarm(t, compiled.Cluster{Endpoints: []*compiled.Endpoint{limited}}, func(f *farm, h *Host) {
 		first, second := f.tunnel(h), f.tunnel(h)
 		time.Sleep(time.Minute)
 		f.wantNodes(1, 1, 0)
@@ -77,7 +77,7 @@ func TestWhenConnectionsOfTunnelsEnd(t *testing.T) {
 		time.Sleep(7 * time.Minute)
 		f.wantNodes(2, 0, 0)
 	})
-	onFarm(t, program.Cluster{}, func(f *farm, h *Host) {
+	onFarm(t, compiled.Cluster{}, func(f *farm, h *Host) {
 		old := f.tunnel(h)
 		go f.nodes[0].Shutdown(0)
 		time.Sleep(time.Minute)
@@ -91,7 +91,7 @@ func TestWhenConnectionsOfTunnelsEnd(t *testing.T) {
 
 // A client that gives up all the time wears a connection out before its peer would close it under the others.
 func TestConnectionIsWornByResets(t *testing.T) {
-	onFarm(t, program.Cluster{}, func(f *farm, h *Host) {
+	onFarm(t, compiled.Cluster{}, func(f *farm, h *Host) {
 		lasting := f.tunnel(h)
 		reset := func(n int) {
 			for range n {
@@ -134,7 +134,7 @@ func TestWaitingForAConnectionThatIsBeingMade(t *testing.T) {
 		maxRequests       uint32
 		atOnce, inAll     int
 	}{{maxStreams, 0, 0, 1, 1}, {maxStreams + 1, 0, 0, 2, 2}, {3, 1, 0, 1, 2}, {3, 0, 1, 3, 3}} {
-		onFarm(t, program.Cluster{}, func(f *farm, _ *Host) {
+		onFarm(t, compiled.Cluster{}, func(f *farm, _ *Host) {
 			dial, count := f.slowDial(c.failures)
 			results := make(chan error, c.callers)
 			for range c.callers {
@@ -155,7 +155,7 @@ func TestWaitingForAConnectionThatIsBeingMade(t *testing.T) {
 			}
 		})
 	}
-	onFarm(t, program.Cluster{}, func(f *farm, _ *Host) {
+	onFarm(t, compiled.Cluster{}, func(f *farm, _ *Host) {
 		dial, _ := f.slowDial(1)
 		go func() { _, _, _ = f.m.tunnels.open(context.Background(), "k", dial, poolConfig{}) }()
 		synctest.Wait()
@@ -172,7 +172,7 @@ func TestWaitingForAConnectionThatIsBeingMade(t *testing.T) {
 
 // A connection that is ready when its pool has been closed is closed, too.
 func TestPoolClosesWhileConnecting(t *testing.T) {
-	onFarm(t, program.Cluster{}, func(f *farm, _ *Host) {
+	onFarm(t, compiled.Cluster{}, func(f *farm, _ *Host) {
 		dial, _ := f.slowDial(0)
 		time.AfterFunc(time.Second/2, f.m.tunnels.close)
 		if _, _, err := f.m.tunnels.open(context.Background(), "k", dial, poolConfig{}); err == nil {
@@ -185,7 +185,7 @@ func TestPoolClosesWhileConnecting(t *testing.T) {
 // A connection that does not answer PING takes no tunnels after a second, and ends after twenty. Whatever comes on it meanwhile saves it.
 func TestConnectionThatIsAsked(t *testing.T) {
 	for _, answers := range []bool{true, false} {
-		onFarm(t, program.Cluster{}, func(f *farm, h *Host) {
+		onFarm(t, compiled.Cluster{}, func(f *farm, h *Host) {
 			f.tunnel(h)
 			time.Sleep(time.Minute) // until the rounds rest: this test makes them itself
 			p, key := f.m.tunnels, hopsKey(pod(1).Hops[:1])

@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // watched is a cluster of two endpoints in simulated time. The second is well; a test says how the first one takes connections.
@@ -30,16 +30,16 @@ type watched struct {
 	log    strings.Builder
 }
 
-func watching(t *testing.T, cfg program.Cluster, do func(w *watched)) {
+func watching(t *testing.T, cfg compiled.Cluster, do func(w *watched)) {
 	t.Helper()
 	synctest.Test(t, func(*testing.T) {
 		w := &watched{began: time.Now()}
 		m := NewManager(Options{Dialer: w, Logger: slog.New(slog.NewTextHandler(w, nil))})
 		defer m.Close()
-		if cfg.Endpoints = many(2); cfg.Limits == (program.CircuitBreakers{}) {
+		if cfg.Endpoints = many(2); cfg.Limits == (compiled.CircuitBreakers{}) {
 			cfg.Limits = noLimits
 		}
-		m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": &cfg}})
+		m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": &cfg}})
 		w.Cluster = m.Get("c")
 		w.first, w.other = w.Hosts()[0], w.Hosts()[1]
 		do(w)
@@ -107,7 +107,7 @@ func answer(h *Host) {
 // A connection that fails is silence only if nobody has said anything.
 func TestWhichFailuresAreSilence(t *testing.T) {
 	for err, silent := range map[error]bool{syscall.EHOSTUNREACH: true, syscall.ENETUNREACH: true, syscall.ETIMEDOUT: true, syscall.ECONNREFUSED: false} {
-		watching(t, program.Cluster{}, func(w *watched) {
+		watching(t, compiled.Cluster{}, func(w *watched) {
 			w.set(0, err)
 			_, _ = w.first.Connect(context.Background(), nil)
 			if got := w.until(Unreachable); (got == roundEvery) != silent {
@@ -116,7 +116,7 @@ func TestWhichFailuresAreSilence(t *testing.T) {
 		})
 	}
 	for _, ours := range []bool{true, false} { // whose time is over: the cluster's, or that of a caller in a hurry
-		watching(t, program.Cluster{ConnectTimeout: 100 * time.Millisecond}, func(w *watched) {
+		watching(t, compiled.Cluster{ConnectTimeout: 100 * time.Millisecond}, func(w *watched) {
 			w.set(time.Hour, nil)
 			ctx, cancel := context.WithTimeout(context.Background(), map[bool]time.Duration{true: time.Second, false: time.Millisecond}[ours])
 			defer cancel()
@@ -131,7 +131,7 @@ func TestWhichFailuresAreSilence(t *testing.T) {
 // An endpoint that takes no connections is asked at once, then after pauses that double up to eight seconds. A refusal is an answer.
 func TestProbes(t *testing.T) {
 	for _, back := range []error{nil, syscall.ECONNREFUSED} {
-		watching(t, program.Cluster{}, func(w *watched) {
+		watching(t, compiled.Cluster{}, func(w *watched) {
 			w.set(0, syscall.EHOSTUNREACH)
 			_, _ = w.first.Connect(context.Background(), nil)
 			time.Sleep(25 * time.Second)
@@ -158,7 +158,7 @@ func TestProbes(t *testing.T) {
 
 // No probe is made while one is under way, and one that has waited for long is made anew when another endpoint is back.
 func TestProbesOneAtATime(t *testing.T) {
-	watching(t, program.Cluster{ConnectTimeout: 10100 * time.Millisecond}, func(w *watched) {
+	watching(t, compiled.Cluster{ConnectTimeout: 10100 * time.Millisecond}, func(w *watched) {
 		w.set(time.Hour, nil)
 		if _, err := w.first.Connect(context.Background(), nil); !errors.Is(err, ErrSilent) || time.Since(w.began) != 1250*time.Millisecond {
 			t.Errorf("after %v: %v", time.Since(w.began), err)
@@ -177,7 +177,7 @@ func TestProbesOneAtATime(t *testing.T) {
 
 // A way that is always slow is no silence: the cluster learns to wait three times as long, and forgets that by halves.
 func TestPatience(t *testing.T) {
-	watching(t, program.Cluster{}, func(w *watched) {
+	watching(t, compiled.Cluster{}, func(w *watched) {
 		w.set(2100*time.Millisecond, nil)
 		if _, err := w.first.Connect(context.Background(), nil); !errors.Is(err, ErrSilent) {
 			t.Errorf("at first: %v", err)
@@ -193,7 +193,7 @@ func TestPatience(t *testing.T) {
 			t.Errorf("a minute later: patience for %d rounds", w.patience.Load())
 		}
 	})
-	watching(t, program.Cluster{}, func(w *watched) { // one that was only interrupted teaches nothing
+	watching(t, compiled.Cluster{}, func(w *watched) { // one that was only interrupted teaches nothing
 		w.set(2100*time.Millisecond, nil)
 		_, _ = w.first.Connect(context.Background(), nil)
 		synctest.Wait()
@@ -207,7 +207,7 @@ func TestPatience(t *testing.T) {
 // Where max_connections leaves no room for a probe, an answer shows that the endpoint is back. Who waits for that room moves on.
 func TestNoRoomForAProbe(t *testing.T) {
 	for limit, back := range map[uint32]bool{1: true, 9: false} {
-		watching(t, program.Cluster{Limits: program.CircuitBreakers{MaxConnections: limit, MaxPending: 1}}, func(w *watched) {
+		watching(t, compiled.Cluster{Limits: compiled.CircuitBreakers{MaxConnections: limit, MaxPending: 1}}, func(w *watched) {
 			w.first.TryBeginSession()
 			w.set(0, syscall.EHOSTUNREACH)
 			_, _ = w.first.Connect(context.Background(), nil)
@@ -228,7 +228,7 @@ func TestNoRoomForAProbe(t *testing.T) {
 
 // A probe that waits takes no client's place under max_connections.
 func TestProbesTakeNobodysPlace(t *testing.T) {
-	watching(t, program.Cluster{Limits: program.CircuitBreakers{MaxConnections: 1}}, func(w *watched) {
+	watching(t, compiled.Cluster{Limits: compiled.CircuitBreakers{MaxConnections: 1}}, func(w *watched) {
 		w.set(time.Hour, nil)
 		_, _ = w.first.Connect(context.Background(), nil)
 		if dialed, _ := w.told(); dialed != "0s 1.25s" {
@@ -259,21 +259,21 @@ func (w *watched) ignore(requests, answered, waiting int) {
 // An endpoint is mute when it would be chance once in a million that none of its requests is answered.
 func TestWhoIsMute(t *testing.T) {
 	for _, c := range []struct {
-		policy                      program.LBPolicy
+		policy                      compiled.LBPolicy
 		requests, answered, waiting int
 		mute                        bool
 	}{
-		{program.Random, 3, 105, 0, true}, // 107³ is more than e¹⁴, and 106³ is less
-		{program.Random, 3, 104, 0, false},
-		{program.Random, 2, 5000, 0, false},
-		{program.Random, 5, 15, 0, true},
-		{program.Random, 5, 14, 0, false},
-		{program.Random, 21, 49, 50, true}, // each second one waits elsewhere, too
-		{program.Random, 20, 49, 50, false},
-		{program.RingHash, 50, 500, 0, false},
-		{program.Maglev, 50, 500, 0, false},
+		{compiled.Random, 3, 105, 0, true}, // 107³ is more than e¹⁴, and 106³ is less
+		{compiled.Random, 3, 104, 0, false},
+		{compiled.Random, 2, 5000, 0, false},
+		{compiled.Random, 5, 15, 0, true},
+		{compiled.Random, 5, 14, 0, false},
+		{compiled.Random, 21, 49, 50, true}, // each second one waits elsewhere, too
+		{compiled.Random, 20, 49, 50, false},
+		{compiled.RingHash, 50, 500, 0, false},
+		{compiled.Maglev, 50, 500, 0, false},
 	} {
-		watching(t, program.Cluster{LB: program.LB{Policy: c.policy}}, func(w *watched) {
+		watching(t, compiled.Cluster{LB: compiled.LB{Policy: c.policy}}, func(w *watched) {
 			w.ignore(c.requests, c.answered, c.waiting)
 			if took := w.until(Mute); took != map[bool]time.Duration{true: 1250 * time.Millisecond, false: time.Minute}[c.mute] {
 				t.Errorf("%+v: mute after %v", c, took)
@@ -285,7 +285,7 @@ func TestWhoIsMute(t *testing.T) {
 // A mute endpoint gets a client's request every eight seconds, or after a minute more while one waits there. An answer brings it back.
 func TestMuteEndpointIsTried(t *testing.T) {
 	for waits, want := range map[bool]string{false: "7.75s 15.75s 23.75s 31.75s 39.75s 47.75s 55.75s 1m3.75s", true: "1m7.75s"} {
-		watching(t, program.Cluster{}, func(w *watched) {
+		watching(t, compiled.Cluster{}, func(w *watched) {
 			w.ignore(5, 100, 0)
 			w.until(Mute)
 			for i := 0; i < 4 || i == 4 && !waits; i++ {
@@ -314,7 +314,7 @@ func TestMuteEndpointIsTried(t *testing.T) {
 
 // One that was taken for mute, and was only slow, has longer the next time, up to five seconds.
 func TestSlowEndpointGetsMoreTime(t *testing.T) {
-	watching(t, program.Cluster{}, func(w *watched) {
+	watching(t, compiled.Cluster{}, func(w *watched) {
 		var took []time.Duration
 		w.ignore(20, 500, 0)
 		for range 5 {
@@ -341,7 +341,7 @@ func TestSlowEndpointGetsMoreTime(t *testing.T) {
 
 // While a session says nothing its connection is sent a PING, less and less often. An answer ends that.
 func TestPingsWhileNothingIsAnswered(t *testing.T) {
-	onFarm(t, program.Cluster{}, func(f *farm, h *Host) {
+	onFarm(t, compiled.Cluster{}, func(f *farm, h *Host) {
 		h.Begin()
 		f.tunnel(h)
 		asked := func(lasts time.Duration) (at []string) {
@@ -372,7 +372,7 @@ func TestPingsWhileNothingIsAnswered(t *testing.T) {
 
 // What is idle on the way to a dead node would get no answer, even when there is a new node in its place.
 func TestSilenceDropsIdleConnections(t *testing.T) {
-	onFarm(t, program.Cluster{}, func(f *farm, h *Host) {
+	onFarm(t, compiled.Cluster{}, func(f *farm, h *Host) {
 		f.goesOn(h, nil, "1")
 		f.opens(1400*time.Millisecond, true)
 		_, _ = h.Connect(context.Background(), nil)
@@ -403,7 +403,7 @@ func TestWhoIsAvoided(t *testing.T) {
 				ejected++
 			}
 		}
-		avoid(hosts, ejected, &program.OutlierDetection{BoundsSilence: c.percent > 0, MaxEjectionPercent: c.percent})
+		avoid(hosts, ejected, &compiled.OutlierDetection{BoundsSilence: c.percent > 0, MaxEjectionPercent: c.percent})
 		got := ""
 		for _, h := range hosts {
 			got += map[bool]string{true: "a", false: "."}[h.Avoided()]
@@ -416,7 +416,7 @@ func TestWhoIsAvoided(t *testing.T) {
 
 // A zone that fails does not fill the log: twenty lines a minute, and the next one says how many were left out.
 func TestRemarksAreFew(t *testing.T) {
-	watching(t, program.Cluster{}, func(w *watched) {
+	watching(t, compiled.Cluster{}, func(w *watched) {
 		for _, c := range []struct {
 			remarks, lines int
 			left           string

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/netguard"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // Reach bounds where names lead that clients choose. A name that anybody may register can have any address, also one that only this proxy
@@ -61,7 +61,7 @@ func isInterface(a netip.Addr) bool {
 }
 
 // dial connects to the address of a hop, or to the first of several that can be reached.
-func (m *Manager) dial(ctx context.Context, hop *program.Hop) (c net.Conn, err error) {
+func (m *Manager) dial(ctx context.Context, hop *compiled.Hop) (c net.Conn, err error) {
 	if !hop.Chosen && len(hop.Also) == 0 {
 		return m.opts.Dialer.DialContext(ctx, "tcp", hop.Dial)
 	}

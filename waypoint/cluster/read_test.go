@@ -13,7 +13,7 @@ import (
 
 	orcav3 "github.com/cncf/xds/go/xds/data/orca/v3"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 )
@@ -101,15 +101,15 @@ func TestFamiliesOfAddresses(t *testing.T) {
 // When a name is looked up again: when its answer has run out, or the cluster says so, and not all at the same moment.
 func TestPauseBetweenLookUps(t *testing.T) {
 	for _, c := range []struct {
-		dns         program.DNS
+		dns         compiled.DNS
 		ttl         time.Duration
 		least, most time.Duration
 	}{
-		{program.DNS{}, time.Minute, defaultRefresh, defaultRefresh},
-		{program.DNS{RefreshRate: time.Minute}, time.Second, time.Minute, time.Minute},
-		{program.DNS{RefreshRate: time.Minute, RespectTTL: true}, time.Second, time.Second, time.Second},
-		{program.DNS{RefreshRate: time.Minute, RespectTTL: true}, 0, time.Minute, time.Minute},
-		{program.DNS{RefreshRate: time.Minute, Jitter: time.Second}, 0, time.Minute, time.Minute + time.Second},
+		{compiled.DNS{}, time.Minute, defaultRefresh, defaultRefresh},
+		{compiled.DNS{RefreshRate: time.Minute}, time.Second, time.Minute, time.Minute},
+		{compiled.DNS{RefreshRate: time.Minute, RespectTTL: true}, time.Second, time.Second, time.Second},
+		{compiled.DNS{RefreshRate: time.Minute, RespectTTL: true}, 0, time.Minute, time.Minute},
+		{compiled.DNS{RefreshRate: time.Minute, Jitter: time.Second}, 0, time.Minute, time.Minute + time.Second},
 	} {
 		r := &resolution{cfg: &c.dns}
 		seen := map[time.Duration]bool{}

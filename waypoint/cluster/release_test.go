@@ -8,7 +8,7 @@ import (
 	"net/http"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // An endpoint that closes its connection with an answer sees it end in order, and not a reset that its logs would complain of.
@@ -33,7 +33,7 @@ func TestConnectionCloseIsNoReset(t *testing.T) {
 		}
 		ended <- err
 	}()
-	_, c := single(t, &program.Cluster{Endpoints: []*program.Endpoint{endpoint(l.Addr().String(), 1, 0, 0)}})
+	_, c := single(t, &compiled.Cluster{Endpoints: []*compiled.Endpoint{endpoint(l.Addr().String(), 1, 0, 0)}})
 	if err := get(c.Hosts()[0]); err != nil {
 		t.Fatal(err)
 	}

@@ -14,7 +14,7 @@ import (
 
 	"golang.org/x/net/dns/dnsmessage"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // answerer is a DNS server that knows long.example, by way of another name with a shorter TTL. Over UDP its answers are cut off, so
@@ -177,11 +177,11 @@ func TestNamesOfAClusterExpire(t *testing.T) {
 	z.ttl = 30 * time.Millisecond
 	m := NewManager(Options{Resolver: z})
 	t.Cleanup(m.Close)
-	cluster := func(name string, respect bool) *program.Cluster {
-		return &program.Cluster{Name: name, DNS: &program.DNS{RefreshRate: time.Hour, RespectTTL: respect, Names: []program.DNSName{
-			{Host: "a.example", Port: 80, Template: program.Endpoint{Weight: 1}}, {Host: "nobody.example", Port: 80}}}}
+	cluster := func(name string, respect bool) *compiled.Cluster {
+		return &compiled.Cluster{Name: name, DNS: &compiled.DNS{RefreshRate: time.Hour, RespectTTL: respect, Names: []compiled.DNSName{
+			{Host: "a.example", Port: 80, Template: compiled.Endpoint{Weight: 1}}, {Host: "nobody.example", Port: 80}}}}
 	}
-	m.Update(&program.Program{Clusters: map[string]*program.Cluster{"respects": cluster("respects", true), "does not": cluster("does not", false)}})
+	m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"respects": cluster("respects", true), "does not": cluster("does not", false)}})
 	dial := func(name string) string {
 		h, err := m.Get(name).Pick(&PickContext{})
 		if err != nil {
@@ -211,11 +211,11 @@ func TestNameThatIsGone(t *testing.T) {
 		z := newZone(map[string][]string{"a.example": {"192.0.2.1"}})
 		m := NewManager(Options{Resolver: z})
 		t.Cleanup(m.Close)
-		cluster := func(name string, keeps bool) *program.Cluster {
-			return &program.Cluster{Name: name, DNS: &program.DNS{RefreshRate: 5 * time.Millisecond, KeepsLast: keeps, Names: []program.DNSName{
-				{Host: "a.example", Port: 80, Template: program.Endpoint{Weight: 1}}}}}
+		cluster := func(name string, keeps bool) *compiled.Cluster {
+			return &compiled.Cluster{Name: name, DNS: &compiled.DNS{RefreshRate: 5 * time.Millisecond, KeepsLast: keeps, Names: []compiled.DNSName{
+				{Host: "a.example", Port: 80, Template: compiled.Endpoint{Weight: 1}}}}}
 		}
-		m.Update(&program.Program{Clusters: map[string]*program.Cluster{"strict": cluster("strict", false), "logical": cluster("logical", true)}})
+		m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"strict": cluster("strict", false), "logical": cluster("logical", true)}})
 		reaches := func(name string) bool { _, err := m.Get(name).Pick(&PickContext{}); return err == nil }
 		// looked waits until each cluster has asked for the name again.
 		looked := func() {

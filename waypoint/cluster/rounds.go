@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // While requests are under way, rounds go over the hosts that may serve them, four times a second, and compare counters that are kept anyway. A
@@ -199,7 +199,7 @@ func (c *Cluster) judge(h *Host, v *view) Silence {
 	case was == Mute:
 		s.probe.round(h)
 		return was
-	case len(v.hosts) > 1 && v.cfg.LB.Policy != program.RingHash && v.cfg.LB.Policy != program.Maglev && c.mute(h):
+	case len(v.hosts) > 1 && v.cfg.LB.Policy != compiled.RingHash && v.cfg.LB.Policy != compiled.Maglev && c.mute(h):
 		return Mute
 	}
 	return Answering

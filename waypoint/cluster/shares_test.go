@@ -11,14 +11,14 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // laidOut makes endpoints of words, one for each priority: "+" is a healthy one, "-" an unhealthy one, "d" one that is degraded, "." none.
-func laidOut(priorities string) (all []*program.Endpoint) {
+func laidOut(priorities string) (all []*compiled.Endpoint) {
 	for p, word := range strings.Fields(priorities) {
 		for i, c := range strings.Trim(word, ".") {
-			health := map[rune]program.Health{'-': program.Unhealthy, 'd': program.Degraded}[c]
+			health := map[rune]compiled.Health{'-': compiled.Unhealthy, 'd': compiled.Degraded}[c]
 			all = append(all, endpoint(fmt.Sprintf("10.0.%d.%d:80", p, i+1), 1, uint32(p), health))
 		}
 	}
@@ -46,8 +46,8 @@ func TestSharesOfPriorities(t *testing.T) {
 		{". -", 50, "map[1:100]"},
 		{"-- +", 50, "map[1:100]"},
 	} {
-		for _, policy := range []program.LBPolicy{program.RingHash, program.Maglev} {
-			_, cluster := single(t, &program.Cluster{Endpoints: laidOut(c.priorities), LB: program.LB{Policy: policy, MaglevTable: 7, PanicThreshold: c.threshold}})
+		for _, policy := range []compiled.LBPolicy{compiled.RingHash, compiled.Maglev} {
+			_, cluster := single(t, &compiled.Cluster{Endpoints: laidOut(c.priorities), LB: compiled.LB{Policy: policy, MaglevTable: 7, PanicThreshold: c.threshold}})
 			got, none := map[uint32]int{}, uint64(0)
 			for hash := range uint64(100) {
 				if h, err := cluster.Pick(&PickContext{Hash: 700 + hash, HasHash: true}); err == nil {
@@ -74,30 +74,30 @@ func turnsOf(c *Cluster, n int, p PickContext) (s string) {
 }
 
 func TestTurnsOfRoundRobin(t *testing.T) {
-	robin := program.LB{Policy: program.RoundRobin}
-	panics := func(threshold float64) program.LB {
-		return program.LB{Policy: program.RoundRobin, PanicThreshold: threshold, LocalityWeighted: true}
+	robin := compiled.LB{Policy: compiled.RoundRobin}
+	panics := func(threshold float64) compiled.LB {
+		return compiled.LB{Policy: compiled.RoundRobin, PanicThreshold: threshold, LocalityWeighted: true}
 	}
 	for _, c := range []struct {
 		what      string
-		endpoints []*program.Endpoint
-		lb        program.LB
+		endpoints []*compiled.Endpoint
+		lb        compiled.LB
 		want      string
 	}{
 		{"one after the other", many(4), robin, "23412341"},
 		{"an address that comes twice counts once", append(many(2), many(1)...), robin, "21212121"},
 		{"at the threshold of panic", laidOut("++--"), panics(50), "21212121"},
 		{"below it", laidOut("++--"), panics(50.1), "23412341"},
-		{"by weight", []*program.Endpoint{endpoint("10.0.0.1:80", 2, 0, 0), endpoint("10.0.0.2:80", 6, 0, 0)}, robin, "22212221"},
-		{"by load, without reports", many(4), program.LB{Policy: program.ByLoad, Loads: &program.LoadReports{}}, "23412341"},
+		{"by weight", []*compiled.Endpoint{endpoint("10.0.0.1:80", 2, 0, 0), endpoint("10.0.0.2:80", 6, 0, 0)}, robin, "22212221"},
+		{"by load, without reports", many(4), compiled.LB{Policy: compiled.ByLoad, Loads: &compiled.LoadReports{}}, "23412341"},
 	} {
-		_, cluster := single(t, &program.Cluster{Endpoints: c.endpoints, LB: c.lb})
+		_, cluster := single(t, &compiled.Cluster{Endpoints: c.endpoints, LB: c.lb})
 		if got := turnsOf(cluster, 8, PickContext{}); got != c.want {
 			t.Errorf("%s: %s, want %s", c.what, got, c.want)
 		}
 	}
 	for attempts, want := range []string{"2", "3", "1", "1"} { // the hosts of earlier attempts are passed over so many times
-		_, c := single(t, &program.Cluster{Endpoints: many(3), LB: robin})
+		_, c := single(t, &compiled.Cluster{Endpoints: many(3), LB: robin})
 		if got := turnsOf(c, 1, PickContext{Skip: c.Hosts()[1:], SkipAttempts: attempts}); got != want {
 			t.Errorf("%d attempts: %s, want %s", attempts, got, want)
 		}
@@ -111,7 +111,7 @@ func TestLeastRequestByWeight(t *testing.T) {
 		weight, active int     // of the second host; the first has weight 1 and one request
 		want           float64 // fraction of the picks that the second host gets
 	}{{1, 0, 1}, {1, 2, 0}, {3, 1, 0.75}, {19, 1, 0.95}, {2, 3, 0.5}, {3, 0, 6.0 / 7}, {2, 35, 0.1}} {
-		_, cluster := single(t, &program.Cluster{LB: program.LB{ChoiceCount: 200}, Endpoints: []*program.Endpoint{
+		_, cluster := single(t, &compiled.Cluster{LB: compiled.LB{ChoiceCount: 200}, Endpoints: []*compiled.Endpoint{
 			endpoint("10.0.0.1:80", 1, 0, 0), endpoint("10.0.0.2:80", uint32(c.weight), 0, 0),
 		}})
 		cluster.Hosts()[0].active.Store(1)
@@ -129,7 +129,7 @@ func TestLeastRequestInLargeCluster(t *testing.T) {
 	for _, e := range all[:100] {
 		e.Weight = 3
 	}
-	_, c := single(t, &program.Cluster{Endpoints: all})
+	_, c := single(t, &compiled.Cluster{Endpoints: all})
 	for _, h := range c.Hosts()[:100] {
 		h.active.Store(1)
 	}
@@ -149,7 +149,7 @@ func TestSharesOfLocalities(t *testing.T) {
 		all[i].Locality.Zone, all[i].LocalityWeight = string(zone), uint32(zone-'a'+1)
 	}
 	all[1].Weight = 3
-	_, c := single(t, &program.Cluster{Endpoints: all, LB: program.LB{Policy: program.ByLoad, Loads: &program.LoadReports{}, LocalityWeighted: true}})
+	_, c := single(t, &compiled.Cluster{Endpoints: all, LB: compiled.LB{Policy: compiled.ByLoad, Loads: &compiled.LoadReports{}, LocalityWeighted: true}})
 	l := &c.view.Load().levels[0]
 	got := ""
 	for _, p := range l.shares() {
@@ -169,7 +169,7 @@ func TestPlacesInTables(t *testing.T) {
 	hosts := func(weights ...float64) (all []part) {
 		for i, w := range weights {
 			h := &Host{Key: fmt.Sprint(i)}
-			h.setEndpoint(&program.Endpoint{Display: fmt.Sprint("127.0.0.1:", 90+i)}, false)
+			h.setEndpoint(&compiled.Endpoint{Display: fmt.Sprint("127.0.0.1:", 90+i)}, false)
 			all = append(all, part{h, w})
 		}
 		return all
@@ -220,7 +220,7 @@ func TestPlacesInTables(t *testing.T) {
 
 // The weights by load: the highest is the most that there is, and who has none gets the median.
 func TestWeightsByLoad(t *testing.T) {
-	cfg := &program.LoadReports{Blackout: 10, Expiration: 20}
+	cfg := &compiled.LoadReports{Blackout: 10, Expiration: 20}
 	for _, c := range []struct {
 		weights []uint32
 		now     int64 // all have reported at 100
@@ -292,7 +292,7 @@ func TestEjectionsComeAndGo(t *testing.T) {
 		if m.Update(four(o)); !fail(a) || out(a) != 30*time.Second || !fail(b) {
 			t.Error("outlier detection does not begin anew when it comes again")
 		}
-		m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": {Endpoints: many(6)[2:], Outlier: o}}})
+		m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {Endpoints: many(6)[2:], Outlier: o}}})
 		if fail(a) || !fail(c.Hosts()[0]) {
 			t.Error("hosts that have gone take a place")
 		}
@@ -323,7 +323,7 @@ func TestRowsOfFailures(t *testing.T) {
 func TestIntervalsOfFailurePercentage(t *testing.T) {
 	o := detection()
 	o.Consecutive5xx, o.ConsecutiveLocalOriginFailure, o.SplitLocalOrigin, o.MaxEjectionPercent, o.BaseEjectionTime = 0, 0, true, 100, time.Hour
-	o.FailurePercentage = &program.FailurePercentage{Threshold: 50, MinHosts: 2, Enforce: 100, EnforceLocal: 100}
+	o.FailurePercentage = &compiled.FailurePercentage{Threshold: 50, MinHosts: 2, Enforce: 100, EnforceLocal: 100}
 	outcomes := map[rune]Outcome{'a': Answered, 'E': ServerError, 'G': GatewayError, 'c': Connected, 's': ConnectedFinal, 'F': ConnectFailed, 'T': TimedOut}
 	for intervals, want := range map[string]string{
 		"aaE aaE aaE aaE | aaE aE aG a": ".ee.",
@@ -358,7 +358,7 @@ func TestIntervalsOfFailurePercentage(t *testing.T) {
 // The levels of a large cluster follow each wave of ejections, not only the first.
 func TestWavesOfEjections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, c := failing(large, program.Random)
+		m, c := failing(large, compiled.Random)
 		defer m.Close()
 		for i, h := range c.Hosts()[:3] {
 			report(h, ServerError, ServerError, ServerError)
@@ -373,9 +373,9 @@ func TestWavesOfEjections(t *testing.T) {
 
 // A push about some clusters leaves the others alone, and what readers have is never changed under them.
 func TestUpdateOfSomeClusters(t *testing.T) {
-	m, c := single(t, &program.Cluster{Endpoints: many(1)})
+	m, c := single(t, &compiled.Cluster{Endpoints: many(1)})
 	before, view := m.All(), c.view.Load()
-	next := &program.Program{Clusters: map[string]*program.Cluster{"c": c.Config(), "a": {Endpoints: many(2)}, "b": {Endpoints: many(3)}}}
+	next := &compiled.Program{Clusters: map[string]*compiled.Cluster{"c": c.Config(), "a": {Endpoints: many(2)}, "b": {Endpoints: many(3)}}}
 	m.UpdateOnly(next, slices.Values([]string{"gone", "a", "b", "c"}))
 	m.Prune()
 	if len(before) != 1 || len(m.All()) != 3 || m.Get("c") != c || c.view.Load() != view || len(m.Get("a").Hosts()) != 2 || len(m.Get("b").Hosts()) != 3 {

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // Silence says how an endpoint does not answer: its node is dead, and Kubernetes has not noticed yet, or its process hangs. Requests avoid it
@@ -110,7 +110,7 @@ func (c *Cluster) settle(changes []change) {
 
 // avoid decides which of the silent hosts get no requests. All of them, but the configuration has the last word: of max_ejection_percent, if it is
 // set, they take what ejected ones leave. When nobody else is left they are used like any others, because a guess refuses no one.
-func avoid(hosts []*Host, ejected int, o *program.OutlierDetection) {
+func avoid(hosts []*Host, ejected int, o *compiled.OutlierDetection) {
 	allowed, others := len(hosts), false
 	if o != nil && o.BoundsSilence {
 		allowed = int(min(o.MaxEjectionPercent, 100))*len(hosts)/100 - ejected

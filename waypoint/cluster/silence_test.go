@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // The specification of what happens when endpoints fall silent: four endpoints, some of which take no connections or answer nothing, and clients
@@ -74,17 +74,17 @@ func (p *pods) serve(address string, c net.Conn) {
 }
 
 // mesh runs f with a clock of its own, and a cluster of four pods that are well.
-func mesh(t *testing.T, cfg *program.Cluster, f func(p *pods, c *Cluster)) {
+func mesh(t *testing.T, cfg *compiled.Cluster, f func(p *pods, c *Cluster)) {
 	t.Helper()
 	synctest.Test(t, func(*testing.T) {
 		p := &pods{modes: map[string]*atomic.Int32{}, dials: map[string]*atomic.Int32{}}
 		cfg.Name, cfg.Endpoints, cfg.ConnectTimeout = "c", many(4), 10*time.Second
-		cfg.Limits = program.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited}
+		cfg.Limits = compiled.CircuitBreakers{MaxConnections: unlimited, MaxPending: unlimited, MaxRequests: unlimited, MaxRetries: unlimited}
 		for _, e := range cfg.Endpoints {
 			p.modes[e.Key], p.dials[e.Key] = &atomic.Int32{}, &atomic.Int32{}
 		}
 		m := NewManager(Options{Dialer: p})
-		m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": cfg}})
+		m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": cfg}})
 		f(p, m.Get("c"))
 		for _, h := range m.Get("c").Hosts() {
 			p.set(h, well)
@@ -158,7 +158,7 @@ func TestSilentEndpointsAreAvoided(t *testing.T) {
 		"a dead node": {dead}, "two dead nodes": {dead, dead}, "a process that hangs": {frozen}, "two that hang": {frozen, frozen}, "one of each": {dead, frozen},
 	} {
 		t.Run(name, func(t *testing.T) {
-			mesh(t, &program.Cluster{}, func(p *pods, c *Cluster) {
+			mesh(t, &compiled.Cluster{}, func(p *pods, c *Cluster) {
 				load(c, 2*time.Second, 5*time.Millisecond, "/")
 				hosts := c.Hosts()[:len(silent)]
 				for i, h := range hosts {
@@ -199,7 +199,7 @@ func TestSilentEndpointsAreAvoided(t *testing.T) {
 
 // A request that waits for a connection to an endpoint that turns out to be silent goes to another one.
 func TestWhoWaitsMovesOn(t *testing.T) {
-	mesh(t, &program.Cluster{}, func(p *pods, c *Cluster) {
+	mesh(t, &compiled.Cluster{}, func(p *pods, c *Cluster) {
 		for _, h := range c.Hosts()[:3] {
 			p.set(h, dead)
 		}
@@ -219,7 +219,7 @@ func TestWhoWaitsMovesOn(t *testing.T) {
 func TestSlowAnswersAreNoSilence(t *testing.T) {
 	for name, every := range map[string]time.Duration{"many": 20 * time.Millisecond, "few": 3 * time.Second} {
 		t.Run(name, func(t *testing.T) {
-			mesh(t, &program.Cluster{}, func(p *pods, c *Cluster) {
+			mesh(t, &compiled.Cluster{}, func(p *pods, c *Cluster) {
 				p.took = func(path string) time.Duration {
 					if path == "/poll" {
 						return 15 * time.Second
@@ -249,7 +249,7 @@ func TestSlowAnswersAreNoSilence(t *testing.T) {
 
 // When all are silent nobody is refused, and all get requests.
 func TestAllSilent(t *testing.T) {
-	mesh(t, &program.Cluster{LB: program.LB{Policy: program.Random}}, func(p *pods, c *Cluster) {
+	mesh(t, &compiled.Cluster{LB: compiled.LB{Policy: compiled.Random}}, func(p *pods, c *Cluster) {
 		for _, h := range c.Hosts() {
 			p.set(h, dead)
 		}
@@ -270,7 +270,7 @@ func TestAllSilent(t *testing.T) {
 
 // After an outage that concerned all of them, the first one that is back does not serve alone for long.
 func TestAllAreBackAtOnce(t *testing.T) {
-	mesh(t, &program.Cluster{}, func(p *pods, c *Cluster) {
+	mesh(t, &compiled.Cluster{}, func(p *pods, c *Cluster) {
 		for _, h := range c.Hosts() {
 			p.set(h, dead)
 		}
@@ -294,12 +294,12 @@ func TestConfigurationBoundsWhoIsAvoided(t *testing.T) {
 	bound, free := detection(), detection()
 	bound.MaxEjectionPercent, bound.BoundsSilence = 25, true
 	for name, tt := range map[string]struct {
-		cfg  program.Cluster
+		cfg  compiled.Cluster
 		want int
 	}{
-		"max_ejection_percent":     {program.Cluster{Outlier: bound}, 1},
-		"its default is no demand": {program.Cluster{Outlier: free}, 2},
-		"healthy_panic_threshold":  {program.Cluster{LB: program.LB{PanicThreshold: 60}}, 0},
+		"max_ejection_percent":     {compiled.Cluster{Outlier: bound}, 1},
+		"its default is no demand": {compiled.Cluster{Outlier: free}, 2},
+		"healthy_panic_threshold":  {compiled.Cluster{LB: compiled.LB{PanicThreshold: 60}}, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			mesh(t, &tt.cfg, func(p *pods, c *Cluster) {

@@ -5,18 +5,18 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // A fourth host that comes later gets a tenth of its share at first, half of it after half of the window, and all of it then.
 func TestSlowStart(t *testing.T) {
-	for _, policy := range []program.LBPolicy{program.RoundRobin, program.LeastRequest} {
+	for _, policy := range []compiled.LBPolicy{compiled.RoundRobin, compiled.LeastRequest} {
 		synctest.Test(t, func(t *testing.T) {
 			m := NewManager(Options{})
 			defer m.Close()
-			lb := program.LB{Policy: policy, SlowStart: &program.SlowStart{Window: time.Minute, Aggression: 1, MinWeight: 0.1}}
+			lb := compiled.LB{Policy: policy, SlowStart: &compiled.SlowStart{Window: time.Minute, Aggression: 1, MinWeight: 0.1}}
 			push := func(hosts int) {
-				m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": {Name: "c", Endpoints: many(hosts), LB: lb}}})
+				m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: many(hosts), LB: lb}}})
 			}
 			push(3)
 			time.Sleep(2 * time.Minute)
@@ -34,8 +34,8 @@ func TestSlowStart(t *testing.T) {
 
 // When all hosts are new they share alike.
 func TestSlowStartOfAll(t *testing.T) {
-	_, c := single(t, &program.Cluster{Endpoints: many(3),
-		LB: program.LB{SlowStart: &program.SlowStart{Window: time.Hour, Aggression: 2, MinWeight: 0.1}}})
+	_, c := single(t, &compiled.Cluster{Endpoints: many(3),
+		LB: compiled.LB{SlowStart: &compiled.SlowStart{Window: time.Hour, Aggression: 2, MinWeight: 0.1}}})
 	for k, s := range share(t, c, 9000) {
 		if !near(s, 1.0/3) {
 			t.Errorf("%s gets %.2f", k, s)

@@ -7,11 +7,11 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/h1"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // Tunnel is like [Host.Connect] for an endpoint that is a forward proxy. It
@@ -20,7 +20,7 @@ import (
 //
 // As in Envoy, the request uses HTTP/2 if the cluster has HTTP/2 options, and
 // HTTP/1.1 otherwise.
-func (h *Host) Tunnel(ctx context.Context, b *Binding, t *program.Connect) (message.Conn, error) {
+func (h *Host) Tunnel(ctx context.Context, b *Binding, t *compiled.Connect) (message.Conn, error) {
 	h.used.Store(time.Now().UnixNano())
 	open := h.tunnelHTTP1
 	if h.wantsHTTP2(message.HTTP2) {
@@ -38,7 +38,7 @@ func (h *Host) Tunnel(ctx context.Context, b *Binding, t *program.Connect) (mess
 }
 
 // tunnelHTTP2 opens the tunnel as a stream of a pooled connection.
-func (h *Host) tunnelHTTP2(ctx context.Context, b *Binding, t *program.Connect) (message.Conn, error) {
+func (h *Host) tunnelHTTP2(ctx context.Context, b *Binding, t *compiled.Connect) (message.Conn, error) {
 	cfg := h.cluster.Config()
 	dial := func(ctx context.Context) (message.Conn, error) {
 		return h.connect(ctx, purpose{binding: b, protocol: "h2"})
@@ -61,7 +61,7 @@ func (h *Host) tunnelHTTP2(ctx context.Context, b *Binding, t *program.Connect) 
 }
 
 // tunnelHTTP1 opens the tunnel on a new connection.
-func (h *Host) tunnelHTTP1(ctx context.Context, b *Binding, t *program.Connect) (message.Conn, error) {
+func (h *Host) tunnelHTTP1(ctx context.Context, b *Binding, t *compiled.Connect) (message.Conn, error) {
 	conn, err := h.connect(ctx, purpose{binding: b, protocol: "http/1.1"})
 	if err != nil {
 		return nil, err
@@ -83,7 +83,7 @@ func (h *Host) tunnelHTTP1(ctx context.Context, b *Binding, t *program.Connect) 
 
 // requestTunnel sends the request that opens a tunnel and reads the response
 // headers.
-func requestTunnel(s message.Stream, t *program.Connect) error {
+func requestTunnel(s message.Stream, t *compiled.Connect) error {
 	head := message.Head{Method: http.MethodConnect, Authority: t.Authority}
 	if t.UsePost {
 		head.Method, head.Path = http.MethodPost, "/"

@@ -9,8 +9,8 @@ import (
 
 	orcav3 "github.com/cncf/xds/go/xds/data/orca/v3"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // reported is what a host's load reports have made of it. Times are Unix nanoseconds, 0 for never.
@@ -41,7 +41,7 @@ func (h *Host) NoteLoad(f *header.Fields) bool {
 }
 
 // weightBy is requests per second by how busy the host is; 0 if the report does not say enough.
-func weightBy(r *orcav3.OrcaLoadReport, cfg *program.LoadReports) uint32 {
+func weightBy(r *orcav3.OrcaLoadReport, cfg *compiled.LoadReports) uint32 {
 	rate, busy := r.GetRpsFractional(), highest(r, cfg.Metrics)
 	if busy <= 0 {
 		busy = r.GetApplicationUtilization()
@@ -57,7 +57,7 @@ func weightBy(r *orcav3.OrcaLoadReport, cfg *program.LoadReports) uint32 {
 }
 
 // counts gives the weight, unless the host has reported for too short a time, or not for too long.
-func (r *reported) counts(now int64, cfg *program.LoadReports) (weight uint32, ok bool) {
+func (r *reported) counts(now int64, cfg *compiled.LoadReports) (weight uint32, ok bool) {
 	since := r.since.Load()
 	switch {
 	case since == 0 || now-since < int64(cfg.Blackout):
@@ -78,7 +78,7 @@ type turns struct {
 // inTurn goes round the hosts. In each round a host takes its turn or lets it pass, so that it takes one in so many as its weight is
 // of the highest, evenly spread: the host with the highest takes every one, and no pick looks at more than all hosts. (The
 // scheduler of gRPC's weighted_round_robin, gRFC A58.)
-func (l *hostSet) inTurn(place *atomic.Uint64, cfg *program.LoadReports) *Host {
+func (l *hostSet) inTurn(place *atomic.Uint64, cfg *compiled.LoadReports) *Host {
 	now := time.Now().UnixNano()
 	if due := l.turns.due.Load(); now >= due && l.turns.due.CompareAndSwap(due, now+int64(cfg.Update)) {
 		l.turns.weights.Store(weigh(l.hosts, now, cfg))
@@ -99,7 +99,7 @@ func (l *hostSet) inTurn(place *atomic.Uint64, cfg *program.LoadReports) *Host {
 }
 
 // weigh makes the weights, of which the highest is MaxUint16. Hosts without one of their own get the median, as in Envoy.
-func weigh(hosts []*Host, now int64, cfg *program.LoadReports) *[]uint16 {
+func weigh(hosts []*Host, now int64, cfg *compiled.LoadReports) *[]uint16 {
 	all := make([]uint32, len(hosts)) // 0: none of its own
 	known := make([]uint32, 0, len(hosts))
 	for i, h := range hosts {

@@ -9,8 +9,8 @@ import (
 	orcav3 "github.com/cncf/xds/go/xds/data/orca/v3"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 func fields(pairs ...string) *header.Fields {
@@ -28,7 +28,7 @@ func TestLoadReports(t *testing.T) {
 		t.Fatal(err)
 	}
 	binary := base64.RawStdEncoding.EncodeToString(raw)
-	cfg := &program.LoadReports{ErrorPenalty: 2, Metrics: []string{"named_metrics.queue", "mem_utilization"}}
+	cfg := &compiled.LoadReports{ErrorPenalty: 2, Metrics: []string{"named_metrics.queue", "mem_utilization"}}
 	for _, c := range []struct {
 		name, value string
 		want        uint32
@@ -53,7 +53,7 @@ func TestLoadReports(t *testing.T) {
 		{"endpoint-load-metrics", "TEXT cpu_utilization=0.5,rps_fractional=100,disk=1", 0},
 		{"endpoint-load-metrics", "cpu_utilization=0.5,rps_fractional=100", 0},
 	} {
-		_, cluster := single(t, &program.Cluster{Endpoints: many(1), LB: program.LB{Policy: program.ByLoad, Loads: cfg}})
+		_, cluster := single(t, &compiled.Cluster{Endpoints: many(1), LB: compiled.LB{Policy: compiled.ByLoad, Loads: cfg}})
 		h := cluster.Hosts()[0]
 		if !h.NoteLoad(fields(c.name, c.value)) {
 			t.Errorf("%s: %s: not seen", c.name, c.value)
@@ -70,8 +70,8 @@ func TestTurnsByLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewManager(Options{})
 		defer m.Close()
-		m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": {Name: "c", Endpoints: many(4), LB: program.LB{
-			Policy: program.ByLoad, Loads: &program.LoadReports{Blackout: 10 * time.Second, Expiration: 3 * time.Minute, Update: time.Second},
+		m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {Name: "c", Endpoints: many(4), LB: compiled.LB{
+			Policy: compiled.ByLoad, Loads: &compiled.LoadReports{Blackout: 10 * time.Second, Expiration: 3 * time.Minute, Update: time.Second},
 		}}}})
 		c := m.Get("c")
 		shares := func(when string, want ...float64) {
@@ -104,7 +104,7 @@ func TestTurnsByLoad(t *testing.T) {
 
 // What takes turns is spread evenly: of four equal hosts and one with twice their weight, none waits for longer than it must.
 func TestTurnsAreSpread(t *testing.T) {
-	_, c := single(t, &program.Cluster{Endpoints: many(5), LB: program.LB{Policy: program.ByLoad, Loads: &program.LoadReports{Expiration: time.Hour, Update: time.Hour}}})
+	_, c := single(t, &compiled.Cluster{Endpoints: many(5), LB: compiled.LB{Policy: compiled.ByLoad, Loads: &compiled.LoadReports{Expiration: time.Hour, Update: time.Hour}}})
 	for i, report := range []string{"0.1", "0.2", "0.2", "0.2", "0.2"} {
 		c.Hosts()[i].NoteLoad(fields("endpoint-load-metrics", "TEXT rps_fractional=100,cpu_utilization="+report))
 	}
@@ -125,7 +125,7 @@ func TestTurnsAreSpread(t *testing.T) {
 }
 
 func TestNoReportsUnlessAskedFor(t *testing.T) {
-	_, c := single(t, &program.Cluster{Endpoints: many(1)})
+	_, c := single(t, &compiled.Cluster{Endpoints: many(1)})
 	if c.Hosts()[0].NoteLoad(fields("endpoint-load-metrics", "TEXT rps_fractional=100,cpu_utilization=1")) {
 		t.Error("a report is read that nobody needs")
 	}

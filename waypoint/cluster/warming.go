@@ -3,7 +3,7 @@ package cluster
 import (
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // warming is the state of an EDS cluster whose first endpoints have not arrived.
@@ -16,7 +16,7 @@ type warming struct {
 
 // nextWarming returns the warming state for the configuration cfg, or nil if the
 // cluster is not warming. last is the current state.
-func (c *Cluster) nextWarming(last *warming, cfg *program.Cluster) *warming {
+func (c *Cluster) nextWarming(last *warming, cfg *compiled.Cluster) *warming {
 	switch {
 	case cfg.Warm || c.m.opts.WarmTimeout == 0:
 		return nil

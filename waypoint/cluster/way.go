@@ -1,7 +1,7 @@
 package cluster
 
 import (
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // # Connections and a new configuration
@@ -27,7 +27,7 @@ func (w Way) Holds() bool { return w.host == nil || w.n >= w.host.strict.Load() 
 func (w Way) current() bool { return w.n == w.host.ways.Load() }
 
 // setEndpoint adopts a new configuration. checks: the cluster has begun to check the server's name.
-func (h *Host) setEndpoint(ep *program.Endpoint, checks bool) {
+func (h *Host) setEndpoint(ep *compiled.Endpoint, checks bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	old := h.ep.Swap(ep)
@@ -43,12 +43,12 @@ func (h *Host) setEndpoint(ep *program.Endpoint, checks bool) {
 
 // tightened tells whether the endpoint itself, at the end of the hops, is spoken to by another TLS than before, or by one that has begun to check
 // the server's name. Where TLS has gone, nothing is to be protected.
-func tightened(old, now []program.Hop, checks bool) bool {
+func tightened(old, now []compiled.Hop, checks bool) bool {
 	key := lastTLS(now)
 	return key != "" && (checks || key != lastTLS(old))
 }
 
-func lastTLS(hops []program.Hop) string {
+func lastTLS(hops []compiled.Hop) string {
 	if n := len(hops); n > 0 && hops[n-1].TLS != nil {
 		return hops[n-1].TLS.Key
 	}

@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
 )
@@ -164,13 +164,13 @@ func (c *Checker) goodAssignment(name string, a *assignment) bool {
 
 // madeEndpoint is what came of an endpoint of a large assignment.
 type madeEndpoint struct {
-	out   *program.Endpoint // nil: there was one with its address before it
+	out   *compiled.Endpoint // nil: there was one with its address before it
 	tally *tally
 }
 
 // largeEndpoints fills out with the endpoints of a large assignment, as [clusterBase.endpoints] does with those of others. It takes from the last assignment
 // what was made with the same cluster and leads through the same internal listeners, and returns the census of all.
-func (g *graph) largeEndpoints(c *compiledCluster, out *program.Cluster, a *assignment, from *reader) (*tally, error) {
+func (g *graph) largeEndpoints(c *compiledCluster, out *compiled.Cluster, a *assignment, from *reader) (*tally, error) {
 	before := c.endpoints
 	if !g.leadAsBefore(&c.inputs) {
 		before = nil
@@ -179,7 +179,7 @@ func (g *graph) largeEndpoints(c *compiledCluster, out *program.Cluster, a *assi
 	tallies := make([]*tally, 0, len(a.endpoints)+1)
 	tallies = append(tallies, g.census.take(newDecoder(), a.ClusterLoadAssignment))
 	list := endpointList{base: c.base, out: out, from: from, seen: make(map[string]bool, len(a.endpoints)), only: len(a.endpoints) == 1}
-	out.Endpoints = make([]*program.Endpoint, 0, len(a.endpoints))
+	out.Endpoints = make([]*compiled.Endpoint, 0, len(a.endpoints))
 	for _, s := range a.endpoints {
 		made := before[s.digest]
 		if made.out != nil {

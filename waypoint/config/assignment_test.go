@@ -11,7 +11,7 @@ import (
 	"google.golang.org/protobuf/types/known/structpb"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
@@ -89,7 +89,7 @@ func TestEndpointsOfALargeServiceChange(t *testing.T) {
 		res.Endpoints[hello5000] = r
 		now, report := c.CompileChanged(res, Changes{TypeEndpoint: {hello5000}}), c.Report()
 
-		old := map[*program.Endpoint]bool{}
+		old := map[*compiled.Endpoint]bool{}
 		for _, ep := range before.Clusters[hello5000].Endpoints {
 			old[ep] = true
 		}

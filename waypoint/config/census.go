@@ -17,24 +17,24 @@ import (
 
 	tcpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/fields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
 // tallied is how many fields have each class.
-type tallied [fields.Refused + 1]int
+type tallied [xdsfields.Refused + 1]int
 
 // census counts the fields that are set. It remembers which rule belongs to which field; it is for one goroutine.
 type census struct {
-	table *fields.Table
+	table *xdsfields.Table
 	// byField and byPath hold the rules found so far; a field without a line gets one made up.
-	byField map[protoreflect.FieldDescriptor]*fields.Rule
-	byPath  map[string]*fields.Rule
+	byField map[protoreflect.FieldDescriptor]*xdsfields.Rule
+	byPath  map[string]*xdsfields.Rule
 	// plain are tallies without findings, by their counts.
 	plain map[tallied]*tally
 }
 
 func newCensus() *census {
-	return &census{table: fields.Load(), byField: map[protoreflect.FieldDescriptor]*fields.Rule{}, byPath: map[string]*fields.Rule{}, plain: map[tallied]*tally{}}
+	return &census{table: xdsfields.Load(), byField: map[protoreflect.FieldDescriptor]*xdsfields.Rule{}, byPath: map[string]*xdsfields.Rule{}, plain: map[tallied]*tally{}}
 }
 
 // tally is the census of one part of the configuration. It is immutable once taken.
@@ -46,7 +46,7 @@ type tally struct {
 
 // finding is a field that is not honoured: how often, and one value that it has.
 type finding struct {
-	*fields.Rule
+	*xdsfields.Rule
 	count   int
 	example string
 }
@@ -57,7 +57,7 @@ func refusedBy(ts ...*tally) error {
 	for _, t := range ts {
 		first := len(errs)
 		for _, f := range t.found {
-			if f.Class == fields.Refused && !f.Elsewhere {
+			if f.Class == xdsfields.Refused && !f.Elsewhere {
 				errs = append(errs, fmt.Errorf("field %s: %s", f.Path, f.Why))
 			}
 		}
@@ -69,7 +69,7 @@ func refusedBy(ts ...*tally) error {
 // sum is the tally of several parts.
 func sum(ts []*tally) *tally {
 	out := &tally{}
-	found := map[*fields.Rule]int{}
+	found := map[*xdsfields.Rule]int{}
 	for _, t := range ts {
 		for i, n := range t.counts {
 			out.counts[i] += n
@@ -88,7 +88,7 @@ func sum(ts []*tally) *tally {
 
 // take counts what is set in messages, which d has decoded before where it could.
 func (c *census) take(d *decoder, ms ...proto.Message) *tally {
-	w := walker{census: c, d: d, found: map[*fields.Rule]*finding{}}
+	w := walker{census: c, d: d, found: map[*xdsfields.Rule]*finding{}}
 	for _, m := range ms {
 		w.message(m.ProtoReflect())
 	}
@@ -100,7 +100,7 @@ func (c *census) take(d *decoder, ms ...proto.Message) *tally {
 		c.plain[t.counts] = t
 		return t
 	}
-	for _, r := range slices.SortedFunc(maps.Keys(w.found), func(a, b *fields.Rule) int { return cmp.Compare(a.Path, b.Path) }) {
+	for _, r := range slices.SortedFunc(maps.Keys(w.found), func(a, b *xdsfields.Rule) int { return cmp.Compare(a.Path, b.Path) }) {
 		t.found = append(t.found, *w.found[r])
 	}
 	return t
@@ -111,12 +111,12 @@ type walker struct {
 	*census
 	d      *decoder
 	counts tallied
-	found  map[*fields.Rule]*finding
+	found  map[*xdsfields.Rule]*finding
 }
 
-func (w *walker) count(r *fields.Rule, example func() string) {
+func (w *walker) count(r *xdsfields.Rule, example func() string) {
 	w.counts[r.Class]++
-	if r.Class == fields.Honoured {
+	if r.Class == xdsfields.Honoured {
 		return
 	}
 	f := w.found[r]
@@ -128,7 +128,7 @@ func (w *walker) count(r *fields.Rule, example func() string) {
 }
 
 // rule finds the rule of a field.
-func (c *census) rule(fd protoreflect.FieldDescriptor) *fields.Rule {
+func (c *census) rule(fd protoreflect.FieldDescriptor) *xdsfields.Rule {
 	r := c.byField[fd]
 	if r == nil {
 		r = c.table.Of(fd)
@@ -138,7 +138,7 @@ func (c *census) rule(fd protoreflect.FieldDescriptor) *fields.Rule {
 }
 
 // path finds the rule of what is no field of a message that is linked in.
-func (c *census) path(path string, message protoreflect.FullName) *fields.Rule {
+func (c *census) path(path string, message protoreflect.FullName) *xdsfields.Rule {
 	if r := c.table.Rules[path]; r != nil {
 		return r
 	}
@@ -177,7 +177,7 @@ func (w *walker) message(m protoreflect.Message) {
 			}
 		}
 		w.count(r, func() string { return example(fd, v) })
-		if r.Class == fields.Honoured && !r.Whole {
+		if r.Class == xdsfields.Honoured && !r.Whole {
 			w.below(fd, v)
 		}
 		return true

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/fields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
 // However the resources came to be what they are, with what is said to have changed or without, the outcome is that of a first
@@ -58,7 +58,7 @@ func TestHistoryDoesNotMatter(t *testing.T) {
 func faultsAreAll(t *testing.T, c *Compiler) {
 	t.Helper()
 	want := *c.Report()
-	want.Counts, want.Entries = tallied{}, slices.DeleteFunc(slices.Clone(want.Entries), func(e Entry) bool { return e.Class == fields.Inert })
+	want.Counts, want.Entries = tallied{}, slices.DeleteFunc(slices.Clone(want.Entries), func(e Entry) bool { return e.Class == xdsfields.Inert })
 	if got := c.Faults(); !slices.Equal(got.Entries, want.Entries) || !slices.Equal(got.Behind, want.Behind) || !slices.Equal(got.Refusals, want.Refusals) ||
 		!slices.Equal(got.Notes, want.Notes) {
 		t.Errorf("the faults are\n%+v\nand in the whole report\n%+v", *got, want)

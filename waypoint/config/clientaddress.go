@@ -7,8 +7,8 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
-	"github.com/gowaypoint/gowaypoint/waypoint/setting"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
@@ -18,7 +18,7 @@ import (
 
 // addressDetectors compiles original_ip_detection_extensions. Any error makes
 // the chain fail closed, because policies depend on the client's address.
-func (c *chainCompiler) addressDetectors(m *hcmv3.HttpConnectionManager, h *program.HTTP) {
+func (c *chainCompiler) addressDetectors(m *hcmv3.HttpConnectionManager, h *compiled.HTTP) {
 	extensions := m.GetOriginalIpDetectionExtensions()
 	if len(extensions) > 0 && (h.UseRemoteAddress || h.XFFTrustedHops > 0) {
 		c.fail("original_ip_detection_extensions: cannot be combined with use_remote_address or xff_num_trusted_hops")
@@ -33,7 +33,7 @@ func (c *chainCompiler) addressDetectors(m *hcmv3.HttpConnectionManager, h *prog
 	}
 }
 
-func (c *chainCompiler) addressDetector(x *corev3.TypedExtensionConfig) (d program.AddressDetector, _ error) {
+func (c *chainCompiler) addressDetector(x *corev3.TypedExtensionConfig) (d compiled.AddressDetector, _ error) {
 	e, err := c.any(x.GetTypedConfig())
 	if err != nil {
 		return d, err
@@ -49,7 +49,7 @@ func (c *chainCompiler) addressDetector(x *corev3.TypedExtensionConfig) (d progr
 		}
 		return d, m.Validate()
 	case *xffv3.XffConfig:
-		d.TrustedHops, d.AppendPeer = int(m.GetXffNumTrustedHops()), !setting.Or(m.GetSkipXffAppend(), true)
+		d.TrustedHops, d.AppendPeer = int(m.GetXffNumTrustedHops()), !xdsvalue.Or(m.GetSkipXffAppend(), true)
 		for _, r := range m.GetXffTrustedCidrs().GetCidrs() {
 			p, err := netip.ParsePrefix(fmt.Sprintf("%s/%d", r.GetAddressPrefix(), r.GetPrefixLen().GetValue()))
 			if err != nil {

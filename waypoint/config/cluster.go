@@ -11,8 +11,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
-	"github.com/gowaypoint/gowaypoint/waypoint/setting"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -27,7 +27,7 @@ type compiledCluster struct {
 	raw  []byte
 	base *clusterBase
 	// out is what the base and these inputs came to; nil until somebody asks.
-	out     *program.Cluster
+	out     *compiled.Cluster
 	inputs  inputs
 	counted *tally // the census of the endpoints; nil: there are none
 	// endpoints are what a large assignment consists of.
@@ -36,7 +36,7 @@ type compiledCluster struct {
 
 // clusterBase is what a Cluster says apart from its endpoints. It is compiled when the Cluster changes, and is immutable.
 type clusterBase struct {
-	out      program.Cluster                 // a template: Endpoints, Internal, DNS and OriginalDst are filled in per assignment
+	out      compiled.Cluster                // a template: Endpoints, Internal, DNS and OriginalDst are filled in per assignment
 	kind     clusterv3.Cluster_DiscoveryType // STATIC for one with a cluster_type
 	edsName  string                          // "" if the endpoints are in the Cluster
 	inline   *endpointv3.ClusterLoadAssignment
@@ -52,7 +52,7 @@ type clusterBase struct {
 }
 
 // cluster compiles a Cluster and its endpoints.
-func (g *graph) cluster(name string) *program.Cluster {
+func (g *graph) cluster(name string) *compiled.Cluster {
 	c := g.base(name, g.res.Clusters[name])
 	if c.out != nil && g.current(&c.inputs) {
 		return c.out
@@ -109,7 +109,7 @@ func (g *graph) base(name string, r Resource) *compiledCluster {
 func (g *graph) compileBase(name string, raw []byte) *clusterBase {
 	refuse := func(err error) *clusterBase {
 		err = fmt.Errorf("not a valid Cluster: %w", err)
-		return &clusterBase{out: program.Cluster{Name: name, Refused: err}, socket: &transport{refused: err}, unprotected: true}
+		return &clusterBase{out: compiled.Cluster{Name: name, Refused: err}, socket: &transport{refused: err}, unprotected: true}
 	}
 	own, rest, err := g.common.cut(raw, ownFields)
 	if err != nil {
@@ -147,7 +147,7 @@ func (d *decoder) base(c *clusterv3.Cluster) *clusterBase {
 	b := &clusterBase{orig: c.GetOriginalDstLbConfig()}
 	out := &b.out
 	errs := []error{b.setType(d, c)}
-	out.ConnectTimeout = setting.Duration(c.GetConnectTimeout(), defaultConnectTimeout)
+	out.ConnectTimeout = xdsvalue.Duration(c.GetConnectTimeout(), defaultConnectTimeout)
 
 	out.LB, b.notes = d.loadBalancing(c)
 	out.Limits = circuitBreakers(c.GetCircuitBreakers())
@@ -228,8 +228,8 @@ func (b *clusterBase) setType(d *decoder, c *clusterv3.Cluster) error {
 	switch b.kind = c.GetType(); b.kind {
 	case clusterv3.Cluster_STATIC, clusterv3.Cluster_EDS, clusterv3.Cluster_ORIGINAL_DST:
 	case clusterv3.Cluster_STRICT_DNS, clusterv3.Cluster_LOGICAL_DNS:
-		b.out.DNS = &program.DNS{
-			RefreshRate: setting.Duration(c.GetDnsRefreshRate(), 5*time.Second), // Envoy's default
+		b.out.DNS = &compiled.DNS{
+			RefreshRate: xdsvalue.Duration(c.GetDnsRefreshRate(), 5*time.Second), // Envoy's default
 			Jitter:      c.GetDnsJitter().AsDuration(),
 			RespectTTL:  c.GetRespectDnsTtl(),
 			KeepsLast:   c.GetType() == clusterv3.Cluster_LOGICAL_DNS,
@@ -253,7 +253,7 @@ func (b *clusterBase) service(m *corev3.Metadata) {
 }
 
 // build makes the program's cluster of the base and its assignment; nil means that none has come.
-func (b *clusterBase) build(cla *endpointv3.ClusterLoadAssignment, from *reader) *program.Cluster {
+func (b *clusterBase) build(cla *endpointv3.ClusterLoadAssignment, from *reader) *compiled.Cluster {
 	c := b.out
 	c.Warm = true
 	if b.edsName != "" {
@@ -281,11 +281,11 @@ func (b *clusterBase) build(cla *endpointv3.ClusterLoadAssignment, from *reader)
 }
 
 // originalDst is for ORIGINAL_DST clusters: the tunnel's own destination is dialled, without HBONE.
-func (b *clusterBase) originalDst() *program.OriginalDst {
+func (b *clusterBase) originalDst() *compiled.OriginalDst {
 	port := uint16(b.orig.GetUpstreamPortOverride().GetValue())
 	layers := b.socket.hops
-	return &program.OriginalDst{
-		Hops:    func(dst netip.AddrPort) []program.Hop { return append(dial(withPort(dst, port)), layers...) },
+	return &compiled.OriginalDst{
+		Hops:    func(dst netip.AddrPort) []compiled.Hop { return append(dial(withPort(dst, port)), layers...) },
 		Display: func(dst netip.AddrPort) string { return withPort(dst, port).String() },
 	}
 }

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/tracing"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
@@ -53,7 +53,7 @@ type Compiler struct {
 	opt     Options
 	census  *census
 	circles circles
-	program *program.Program
+	program *compiled.Program
 	// report and faults are on that Program; nil until somebody asks.
 	report, faults *Report
 	// touched are the clusters that the last Compile looked at.
@@ -66,7 +66,7 @@ type Compiler struct {
 
 // New returns a compiler without a past.
 func New(o Options) *Compiler {
-	return &Compiler{memo: newMemo(), opt: o, census: newCensus(), program: &program.Program{Clusters: map[string]*program.Cluster{}}}
+	return &Compiler{memo: newMemo(), opt: o, census: newCensus(), program: &compiled.Program{Clusters: map[string]*compiled.Cluster{}}}
 }
 
 // Changes names resources that have come, changed or gone, by type URL.
@@ -83,7 +83,7 @@ func (c Changes) Len() int {
 
 // Compile makes the Program of the resources. It does not fail: what cannot be compiled is refused where it stands.
 // It finds out by itself what has changed; [Compiler.CompileChanged] need not look.
-func (c *Compiler) Compile(res Resources) (*program.Program, *Report) {
+func (c *Compiler) Compile(res Resources) (*compiled.Program, *Report) {
 	all := Changes{ // what there is, and what there was
 		TypeListener: slices.AppendSeq(slices.Collect(maps.Keys(res.Listeners)), maps.Keys(c.listeners)),
 		TypeCluster:  slices.AppendSeq(slices.Collect(maps.Keys(res.Clusters)), maps.Keys(c.clusters)),
@@ -93,13 +93,13 @@ func (c *Compiler) Compile(res Resources) (*program.Program, *Report) {
 
 // CompileChanged is [Compiler.Compile] for a caller who knows what may have changed since the last time; what is not in changed
 // must be as it was.
-func (c *Compiler) CompileChanged(res Resources, changed Changes) *program.Program {
+func (c *Compiler) CompileChanged(res Resources, changed Changes) *compiled.Program {
 	g := c.graph(&res)
 	if len(changed[TypeListener])+len(changed[TypeRoute])+len(changed[TypeExtension]) > 0 {
 		g.compileListeners()
 	}
 	g.followListeners()
-	p := &program.Program{Version: c.program.Version + 1, Dispatches: map[string]*program.Dispatch{}}
+	p := &compiled.Program{Version: c.program.Version + 1, Dispatches: map[string]*compiled.Dispatch{}}
 	p.Clusters = g.compileClusters(changed)
 	g.breakCircles(p)
 	c.nextWarmingDeadline = time.Time{}
@@ -146,7 +146,7 @@ func (g *graph) compileListeners() {
 }
 
 // compileClusters returns the clusters by name. Those that no change touches are what they were.
-func (g *graph) compileClusters(changed Changes) map[string]*program.Cluster {
+func (g *graph) compileClusters(changed Changes) map[string]*compiled.Cluster {
 	g.touched = slices.Collect(maps.Keys(g.touchedBy(changed)))
 	if len(g.touched) == 0 {
 		return g.program.Clusters

@@ -13,7 +13,7 @@ import (
 	udpav1 "github.com/cncf/xds/go/udpa/type/v1"
 	xdsv3 "github.com/cncf/xds/go/xds/type/v3"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/fields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 
 	// A message must be linked in to be decoded from an Any. Whoever compiles an extension links its message in. Nobody compiles these, and
 	// yet they are validated and counted.
@@ -94,7 +94,7 @@ func decodeStruct(typeURL string, value *structpb.Struct) (extension, error) {
 		value = &structpb.Struct{}
 	}
 	mt, err := protoregistry.GlobalTypes.FindMessageByURL(typeURL)
-	if err != nil || typedStruct[e.Type] || fields.Load().Messages["struct:"+e.Type] {
+	if err != nil || typedStruct[e.Type] || xdsfields.Load().Messages["struct:"+e.Type] {
 		e.Message = value
 		return e, nil //nolint:nilerr // the type is not linked in: the Struct stays
 	}

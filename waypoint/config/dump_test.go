@@ -9,12 +9,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // dump renders a Program for people and fixtures.
-func dump(p *program.Program) string {
-	d := &dumper{chains: map[*program.Chain]bool{}}
+func dump(p *compiled.Program) string {
+	d := &dumper{chains: map[*compiled.Chain]bool{}}
 	for _, l := range p.Listeners {
 		d.line(0, "listener %s %v", l.Name, l.Addresses)
 		d.refused(1, l.Refused)
@@ -33,7 +33,7 @@ func dump(p *program.Program) string {
 
 type dumper struct {
 	b      strings.Builder
-	chains map[*program.Chain]bool
+	chains map[*compiled.Chain]bool
 }
 
 func (d *dumper) line(depth int, format string, args ...any) {
@@ -48,7 +48,7 @@ func (d *dumper) refused(depth int, err error) {
 	}
 }
 
-func (d *dumper) chain(depth int, c *program.Chain) {
+func (d *dumper) chain(depth int, c *compiled.Chain) {
 	d.line(depth, "chain %q", c.Name)
 	d.refused(depth+1, c.Refused)
 	for _, n := range c.Network {
@@ -68,7 +68,7 @@ func (d *dumper) chain(depth int, c *program.Chain) {
 	}
 }
 
-func (d *dumper) cluster(c *program.Cluster) {
+func (d *dumper) cluster(c *compiled.Cluster) {
 	d.line(0, "cluster %s", c.Name)
 	d.refused(1, c.Refused)
 	if !c.Warm {
@@ -102,7 +102,7 @@ func (d *dumper) cluster(c *program.Cluster) {
 	}
 }
 
-func (d *dumper) hops(depth int, hops []program.Hop) {
+func (d *dumper) hops(depth int, hops []compiled.Hop) {
 	for _, h := range hops {
 		switch {
 		case h.Dial != "":
@@ -120,15 +120,15 @@ func (d *dumper) hops(depth int, hops []program.Hop) {
 	}
 }
 
-func (d *dumper) dispatch(depth int, x *program.Dispatch) {
+func (d *dumper) dispatch(depth int, x *compiled.Dispatch) {
 	d.line(depth, "dispatch %s original-dst=%v http-inspector=%v but %v, wait %v", x.Name, x.OriginalDst, x.HTTPInspector, x.HTTPInspectorDisabled, x.InspectTimeout)
 	d.refused(depth+1, x.Refused)
 	for _, a := range slices.Sorted(maps.Keys(x.Authorities)) {
 		d.line(depth+1, "authority %s", a)
 		d.ports(depth+2, x.Authorities[a])
 	}
-	all := map[string]*program.PortMatch{}
-	x.Ranges.All(func(p netip.Prefix, m *program.PortMatch) { all[p.String()] = m })
+	all := map[string]*compiled.PortMatch{}
+	x.Ranges.All(func(p netip.Prefix, m *compiled.PortMatch) { all[p.String()] = m })
 	for _, p := range slices.Sorted(maps.Keys(all)) {
 		d.line(depth+1, "range %s", p)
 		d.ports(depth+2, all[p])
@@ -139,7 +139,7 @@ func (d *dumper) dispatch(depth int, x *program.Dispatch) {
 	}
 }
 
-func (d *dumper) ports(depth int, m *program.PortMatch) {
+func (d *dumper) ports(depth int, m *compiled.PortMatch) {
 	for _, p := range slices.Sorted(maps.Keys(m.Ports)) {
 		d.protocols(depth, fmt.Sprintf("port %d", p), m.Ports[p])
 	}
@@ -148,8 +148,8 @@ func (d *dumper) ports(depth int, m *program.PortMatch) {
 	}
 }
 
-func (d *dumper) protocols(depth int, what string, m *program.ProtocolMatch) {
-	one := func(label string, c *program.Chain) {
+func (d *dumper) protocols(depth int, what string, m *compiled.ProtocolMatch) {
+	one := func(label string, c *compiled.Chain) {
 		if c == nil {
 			return
 		}

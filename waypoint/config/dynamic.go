@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
-	"github.com/gowaypoint/gowaypoint/waypoint/setting"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	dynamicv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/clusters/dynamic_forward_proxy/v3"
@@ -27,14 +27,14 @@ func (b *clusterBase) dynamic(d *decoder, ct *clusterv3.Cluster_CustomClusterTyp
 		return fmt.Errorf("cluster_type %q: sub_clusters_config is not supported", ct.GetName())
 	}
 	cache := m.GetDnsCacheConfig()
-	b.out.Dynamic = &program.Dynamic{ // with Envoy's defaults
+	b.out.Dynamic = &compiled.Dynamic{ // with Envoy's defaults
 		Family:     cache.GetDnsLookupFamily(),
-		Refresh:    setting.Duration(cache.GetDnsRefreshRate(), time.Minute),
-		MinRefresh: setting.Duration(cache.GetDnsMinRefreshRate(), 5*time.Second),
-		Timeout:    setting.Duration(cache.GetDnsQueryTimeout(), 5*time.Second),
-		Forget:     setting.Duration(cache.GetHostTtl(), 5*time.Minute),
-		MaxNames:   int(setting.Or(cache.GetMaxHosts(), 1024)),
-		MaxWaiting: int(setting.Or(cache.GetDnsCacheCircuitBreaker().GetMaxPendingRequests(), 1024)),
+		Refresh:    xdsvalue.Duration(cache.GetDnsRefreshRate(), time.Minute),
+		MinRefresh: xdsvalue.Duration(cache.GetDnsMinRefreshRate(), 5*time.Second),
+		Timeout:    xdsvalue.Duration(cache.GetDnsQueryTimeout(), 5*time.Second),
+		Forget:     xdsvalue.Duration(cache.GetHostTtl(), 5*time.Minute),
+		MaxNames:   int(xdsvalue.Or(cache.GetMaxHosts(), 1024)),
+		MaxWaiting: int(xdsvalue.Or(cache.GetDnsCacheCircuitBreaker().GetMaxPendingRequests(), 1024)),
 	}
 	return nil
 }

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
-	"github.com/gowaypoint/gowaypoint/waypoint/setting"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
@@ -24,15 +24,15 @@ func withPort(a netip.AddrPort, port uint16) netip.AddrPort {
 	return netip.AddrPortFrom(a.Addr(), port)
 }
 
-func dial(a netip.AddrPort) []program.Hop { return []program.Hop{{Dial: a.String()}} }
+func dial(a netip.AddrPort) []compiled.Hop { return []compiled.Hop{{Dial: a.String()}} }
 
 // endpoints fills c with the endpoints of an assignment.
-func (b *clusterBase) endpoints(c *program.Cluster, cla *endpointv3.ClusterLoadAssignment, from *reader) {
+func (b *clusterBase) endpoints(c *compiled.Cluster, cla *endpointv3.ClusterLoadAssignment, from *reader) {
 	total := 0
 	for _, loc := range cla.GetEndpoints() {
 		total += len(loc.GetLbEndpoints())
 	}
-	c.Endpoints = make([]*program.Endpoint, 0, total)
+	c.Endpoints = make([]*compiled.Endpoint, 0, total)
 	list := endpointList{base: b, out: c, from: from, seen: map[string]bool{}, only: total == 1}
 	for _, loc := range cla.GetEndpoints() {
 		for _, lb := range loc.GetLbEndpoints() {
@@ -45,14 +45,14 @@ func (b *clusterBase) endpoints(c *program.Cluster, cla *endpointv3.ClusterLoadA
 // endpointList puts endpoints into a cluster.
 type endpointList struct {
 	base *clusterBase
-	out  *program.Cluster
+	out  *compiled.Cluster
 	from *reader
 	seen map[string]bool // addresses: the first of two equal ones counts, as in Envoy
 	only bool            // there is one endpoint
 }
 
 // add compiles an endpoint. It returns it if it is in the cluster's list then.
-func (l *endpointList) add(loc *endpointv3.LocalityLbEndpoints, lb *endpointv3.LbEndpoint) *program.Endpoint {
+func (l *endpointList) add(loc *endpointv3.LocalityLbEndpoints, lb *endpointv3.LbEndpoint) *compiled.Endpoint {
 	ep := l.base.endpoint(loc, lb)
 	if l.seen[ep.Key] {
 		return nil
@@ -69,7 +69,7 @@ func (l *endpointList) add(loc *endpointv3.LocalityLbEndpoints, lb *endpointv3.L
 }
 
 // again adds an endpoint that was in the cluster before.
-func (l *endpointList) again(ep *program.Endpoint) {
+func (l *endpointList) again(ep *compiled.Endpoint) {
 	if !l.seen[ep.Key] {
 		l.seen[ep.Key] = true
 		l.out.Endpoints = append(l.out.Endpoints, ep)
@@ -78,17 +78,17 @@ func (l *endpointList) again(ep *program.Endpoint) {
 
 // sort puts them in the order of their priorities.
 func (l *endpointList) sort() {
-	slices.SortStableFunc(l.out.Endpoints, func(x, y *program.Endpoint) int { return cmp.Compare(x.Priority, y.Priority) })
+	slices.SortStableFunc(l.out.Endpoints, func(x, y *compiled.Endpoint) int { return cmp.Compare(x.Priority, y.Priority) })
 }
 
 // endpoint maps everything but the way to the endpoint.
-func (b *clusterBase) endpoint(loc *endpointv3.LocalityLbEndpoints, lb *endpointv3.LbEndpoint) *program.Endpoint {
+func (b *clusterBase) endpoint(loc *endpointv3.LocalityLbEndpoints, lb *endpointv3.LbEndpoint) *compiled.Endpoint {
 	addr := lb.GetEndpoint().GetAddress()
-	ep := &program.Endpoint{
+	ep := &compiled.Endpoint{
 		Health:   health(lb.GetHealthStatus()),
-		Weight:   max(1, setting.Or(lb.GetLoadBalancingWeight(), 1)),
+		Weight:   max(1, xdsvalue.Or(lb.GetLoadBalancingWeight(), 1)),
 		Priority: loc.GetPriority(),
-		Locality: program.Locality{
+		Locality: compiled.Locality{
 			Region: loc.GetLocality().GetRegion(), Zone: loc.GetLocality().GetZone(), SubZone: loc.GetLocality().GetSubZone(),
 		},
 		LocalityWeight: loc.GetLoadBalancingWeight().GetValue(),
@@ -116,7 +116,7 @@ func dropped(list []*endpointv3.ClusterLoadAssignment_Policy_DropOverload) float
 	if len(list) == 0 {
 		return 0
 	}
-	n, of := setting.Fraction(list[0].GetDropPercentage())
+	n, of := xdsvalue.Fraction(list[0].GetDropPercentage())
 	return float64(n) / float64(of)
 }
 
@@ -124,21 +124,21 @@ func socketKey(a *corev3.SocketAddress) string {
 	return net.JoinHostPort(a.GetAddress(), strconv.FormatUint(uint64(a.GetPortValue()), 10))
 }
 
-func health(h corev3.HealthStatus) program.Health {
+func health(h corev3.HealthStatus) compiled.Health {
 	switch h {
 	case corev3.HealthStatus_UNHEALTHY, corev3.HealthStatus_TIMEOUT:
-		return program.Unhealthy
+		return compiled.Unhealthy
 	case corev3.HealthStatus_DRAINING:
-		return program.Draining
+		return compiled.Draining
 	case corev3.HealthStatus_DEGRADED:
-		return program.Degraded
+		return compiled.Degraded
 	}
-	return program.Healthy
+	return compiled.Healthy
 }
 
 // reach finds the way to an endpoint and puts it where it belongs: an internal listener that dispatches makes the cluster lead
 // inside; one whose way depends on the tunnel makes it OriginalDst; a name is resolved; anything else is an Endpoint.
-func (l *endpointList) reach(ep *program.Endpoint, lb *endpointv3.LbEndpoint) error {
+func (l *endpointList) reach(ep *compiled.Endpoint, lb *endpointv3.LbEndpoint) error {
 	t := l.base.transportFor(lb)
 	if t.refused != nil {
 		return t.refused
@@ -152,7 +152,7 @@ func (l *endpointList) reach(ep *program.Endpoint, lb *endpointv3.LbEndpoint) er
 	return fmt.Errorf("endpoint address %v: only socket_address and envoy_internal_address are supported", lb.GetEndpoint().GetAddress())
 }
 
-func (l *endpointList) socketEndpoint(ep *program.Endpoint, a *corev3.SocketAddress, t *transport) error {
+func (l *endpointList) socketEndpoint(ep *compiled.Endpoint, a *corev3.SocketAddress, t *transport) error {
 	c := l.out
 	if err := checkSocketAddress(a, c.DNS != nil); err != nil {
 		return err
@@ -165,11 +165,11 @@ func (l *endpointList) socketEndpoint(ep *program.Endpoint, a *corev3.SocketAddr
 	}
 	ep.Hostname = cmp.Or(ep.Hostname, a.GetAddress())
 	ep.Hops = slices.Clone(t.hops) // the resolver puts the dial in front
-	c.DNS.Names = append(c.DNS.Names, program.DNSName{Host: a.GetAddress(), Port: uint16(a.GetPortValue()), Template: *ep})
+	c.DNS.Names = append(c.DNS.Names, compiled.DNSName{Host: a.GetAddress(), Port: uint16(a.GetPortValue()), Template: *ep})
 	return nil
 }
 
-func (l *endpointList) internalEndpoint(ep *program.Endpoint, listener string, t *transport) error {
+func (l *endpointList) internalEndpoint(ep *compiled.Endpoint, listener string, t *transport) error {
 	switch to := l.from.internal(listener); {
 	case to.path != nil:
 		return l.pathEndpoint(ep, to.path, t)
@@ -184,7 +184,7 @@ func (l *endpointList) internalEndpoint(ep *program.Endpoint, listener string, t
 }
 
 // pathEndpoint computes the hops of an endpoint behind a forwarding internal listener.
-func (l *endpointList) pathEndpoint(ep *program.Endpoint, p *path, t *transport) (err error) {
+func (l *endpointList) pathEndpoint(ep *compiled.Endpoint, p *path, t *transport) (err error) {
 	env := pathEnv{meta: ep.Metadata, passed: t}
 	if l.only && !t.passes(originalDstNamespace) {
 		l.out.OriginalDst, err = tunnelDst(p, t)
@@ -202,8 +202,8 @@ func (l *endpointList) pathEndpoint(ep *program.Endpoint, p *path, t *transport)
 }
 
 // tunnelDst is for a cluster whose one endpoint says nothing of a destination (encap): it is the tunnel's own.
-func tunnelDst(p *path, t *transport) (*program.OriginalDst, error) {
-	hops := func(dst netip.AddrPort) ([]program.Hop, error) {
+func tunnelDst(p *path, t *transport) (*compiled.OriginalDst, error) {
+	hops := func(dst netip.AddrPort) ([]compiled.Hop, error) {
 		h, err := p.hops(pathEnv{passed: t, state: map[string]stateValue{filter.OriginalDstLocal: {value: dst.String()}}})
 		if err != nil {
 			return nil, err
@@ -214,8 +214,8 @@ func tunnelDst(p *path, t *transport) (*program.OriginalDst, error) {
 	if _, err := hops(probe); err != nil {
 		return nil, err
 	}
-	return &program.OriginalDst{
-		Hops: func(dst netip.AddrPort) []program.Hop {
+	return &compiled.OriginalDst{
+		Hops: func(dst netip.AddrPort) []compiled.Hop {
 			h, _ := hops(dst) // an error depends on the path alone, which was probed
 			return h
 		},

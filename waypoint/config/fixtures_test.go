@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/fields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
 var update = flag.Bool("update", false, "rewrite the expected output in testdata")
@@ -86,7 +86,7 @@ func dumpReport(r *Report) string {
 		}
 	}
 	for _, e := range r.Entries {
-		if e.Class > fields.Inert {
+		if e.Class > xdsfields.Inert {
 			fmt.Fprintf(&b, "%v %s x%d, as %s in %s: %s\n", e.Class, e.Path, e.Count, e.Example, e.Resource, e.Why)
 		}
 	}

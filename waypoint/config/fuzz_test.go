@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	rbacv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
@@ -130,7 +130,7 @@ func checkChains(t *testing.T, res Resources, c *Compiler) {
 }
 
 // checkUnusable: what is refused cannot be used by someone who does not look.
-func checkUnusable(t *testing.T, p *program.Program) {
+func checkUnusable(t *testing.T, p *compiled.Program) {
 	for _, c := range p.Clusters {
 		for _, ep := range c.Endpoints {
 			if ep.Refused == nil && len(ep.Hops) == 0 || ep.Refused != nil && len(ep.Hops) > 0 {
@@ -140,9 +140,9 @@ func checkUnusable(t *testing.T, p *program.Program) {
 		if c.Internal == nil || c.Internal.Refused != nil {
 			continue
 		}
-		c.Internal.Ranges.All(func(_ netip.Prefix, m *program.PortMatch) {
+		c.Internal.Ranges.All(func(_ netip.Prefix, m *compiled.PortMatch) {
 			for _, leaf := range m.Ports {
-				for _, ch := range []*program.Chain{leaf.Chain, leaf.HTTP10, leaf.HTTP11, leaf.H2C, leaf.Else} {
+				for _, ch := range []*compiled.Chain{leaf.Chain, leaf.HTTP10, leaf.HTTP11, leaf.H2C, leaf.Else} {
 					if ch == nil {
 						continue
 					}

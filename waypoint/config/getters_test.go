@@ -23,7 +23,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/runtime/protoimpl"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/fields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
 const module = "github.com/gowaypoint/gowaypoint/"
@@ -32,9 +32,9 @@ const module = "github.com/gowaypoint/gowaypoint/"
 // its oneof. The packages are type-checked, so a getter of the same name in another message does not count.
 func TestHonouredFieldsAreReadWhereTheirLinesSay(t *testing.T) {
 	l := load(t)
-	for _, path := range slices.Sorted(maps.Keys(fields.Load().Rules)) {
-		r := fields.Load().Rules[path]
-		if r.Class != fields.Honoured || strings.HasPrefix(path, "struct:") {
+	for _, path := range slices.Sorted(maps.Keys(xdsfields.Load().Rules)) {
+		r := xdsfields.Load().Rules[path]
+		if r.Class != xdsfields.Honoured || strings.HasPrefix(path, "struct:") {
 			continue
 		}
 		where, _, _ := strings.Cut(r.Why, ": ")

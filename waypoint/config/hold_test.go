@@ -7,7 +7,7 @@ import (
 
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
@@ -52,7 +52,7 @@ func (p *pushed) edit(chain string, change func(*hcmv3.HttpConnectionManager)) {
 }
 
 // compile is what a push does: check, then compile.
-func (p *pushed) compile() (map[string]*program.Chain, *Report) {
+func (p *pushed) compile() (map[string]*compiled.Chain, *Report) {
 	p.t.Helper()
 	for name, r := range p.res.Listeners {
 		accepted, problems := p.k.Accept(TypeListener, name, r, Resource{})

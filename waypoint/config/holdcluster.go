@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 )
@@ -95,7 +95,7 @@ func (b *clusterBase) protectAs(newest *clusterBase) bool {
 // protection is equal for clusters that protect the way to their endpoints in the same way. Which certificate this proxy shows is no part of it.
 func (b *clusterBase) protection() string {
 	var s strings.Builder
-	of := func(hops []program.Hop) {
+	of := func(hops []compiled.Hop) {
 		for i := range hops {
 			if t := hops[i].TLS; t != nil {
 				c := proto.Clone(t.Context).(*tlsv3.UpstreamTlsContext)

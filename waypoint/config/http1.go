@@ -1,10 +1,10 @@
 package config
 
 import (
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
-	"github.com/gowaypoint/gowaypoint/waypoint/setting"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	casev3 "github.com/envoyproxy/go-control-plane/envoy/extensions/http/header_formatters/preserve_case/v3"
@@ -28,8 +28,8 @@ func (d *decoder) headerCase(o *corev3.Http1ProtocolOptions) header.Case {
 }
 
 // http1Requests compiles the options that change how HTTP/1.1 requests are parsed.
-func (c *chainCompiler) http1Requests(o *corev3.Http1ProtocolOptions, h *program.HTTP) {
-	h.RejectAbsoluteURL = !setting.Or(o.GetAllowAbsoluteUrl(), true)
+func (c *chainCompiler) http1Requests(o *corev3.Http1ProtocolOptions, h *compiled.HTTP) {
+	h.RejectAbsoluteURL = !xdsvalue.Or(o.GetAllowAbsoluteUrl(), true)
 	if patterns := o.GetIgnoreHttp_11Upgrade(); len(patterns) > 0 {
 		names, err := route.CompileNames(&matcherv3.ListStringMatcher{Patterns: patterns})
 		if err != nil {

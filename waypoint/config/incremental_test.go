@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
@@ -32,11 +32,11 @@ func edit[T proto.Message](t testing.TB, set Set, name string, into T, change fu
 	set[name] = Resource{Raw: raw}
 }
 
-func chainsOf(p *program.Program) map[string]*program.Chain {
-	out := map[string]*program.Chain{}
-	p.Clusters["main_internal"].Internal.Ranges.All(func(_ netip.Prefix, m *program.PortMatch) {
+func chainsOf(p *compiled.Program) map[string]*compiled.Chain {
+	out := map[string]*compiled.Chain{}
+	p.Clusters["main_internal"].Internal.Ranges.All(func(_ netip.Prefix, m *compiled.PortMatch) {
 		for _, leaf := range m.Ports {
-			for _, c := range []*program.Chain{leaf.Chain, leaf.H2C, leaf.Else} {
+			for _, c := range []*compiled.Chain{leaf.Chain, leaf.H2C, leaf.Else} {
 				if c != nil {
 					out[c.Name] = c
 				}
@@ -94,7 +94,7 @@ func TestWhatAPushTouches(t *testing.T) {
 			before, _ := c.Compile(res)
 			was := dump(before)
 			push.change(res.Of(push.typeURL, false))
-			var now *program.Program
+			var now *compiled.Program
 			if told {
 				now = c.CompileChanged(res, Changes{push.typeURL: {push.name}})
 			} else {
@@ -114,7 +114,7 @@ func TestWhatAPushTouches(t *testing.T) {
 }
 
 // anew names the parts of b that are not the same pointers in a.
-func anew(a, b *program.Program) []string {
+func anew(a, b *compiled.Program) []string {
 	var out []string
 	old, now := chainsOf(a), chainsOf(b)
 	for name := range now {

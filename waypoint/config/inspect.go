@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/http_inspector/v3" // to decode it
@@ -22,7 +22,7 @@ const (
 	typeRawBuffer     = "envoy.extensions.transport_sockets.raw_buffer.v3.RawBuffer"
 )
 
-func (d *decoder) listenerFilter(out *program.Dispatch, f *listenerv3.ListenerFilter) error {
+func (d *decoder) listenerFilter(out *compiled.Dispatch, f *listenerv3.ListenerFilter) error {
 	if f.GetConfigDiscovery() != nil {
 		return fmt.Errorf("config_discovery is not supported for listener filters")
 	}
@@ -53,7 +53,7 @@ func (d *decoder) listenerFilter(out *program.Dispatch, f *listenerv3.ListenerFi
 const ports = 1 << 16
 
 // disabledPorts turns a predicate over destination ports into the set of ports for which it holds. That changes only where a range begins or ends.
-func disabledPorts(p *listenerv3.ListenerFilterChainMatchPredicate) (out program.PortSet, err error) {
+func disabledPorts(p *listenerv3.ListenerFilterChainMatchPredicate) (out compiled.PortSet, err error) {
 	if p == nil {
 		return nil, nil
 	}
@@ -70,7 +70,7 @@ func disabledPorts(p *listenerv3.ListenerFilterChainMatchPredicate) (out program
 		case n > 0 && out[n-1].To == uint32(from):
 			out[n-1].To = uint32(to)
 		default:
-			out = append(out, program.PortRange{From: uint32(from), To: uint32(to)})
+			out = append(out, compiled.PortRange{From: uint32(from), To: uint32(to)})
 		}
 	}
 	return out, nil

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -128,7 +128,7 @@ func TestTunnelWaitsForItsSecret(t *testing.T) {
 			CommonTlsContext: &tlsv3.CommonTlsContext{ValidationContextType: &tlsv3.CommonTlsContext_ValidationContextSdsSecretConfig{
 				ValidationContextSdsSecretConfig: &tlsv3.SdsSecretConfig{Name: "new-root"}}}})}}
 	})
-	trusts := func(p *program.Program) []string {
+	trusts := func(p *compiled.Program) []string {
 		for _, h := range p.Clusters[hello5000].Endpoints[0].Hops {
 			if h.TLS != nil {
 				return secretsIn(h.TLS.Context)
@@ -162,7 +162,7 @@ func originate(t *testing.T, res Resources, certificate string) {
 }
 
 // asks is what the last hop to the cluster's endpoints asks for by name; nil: it is plain text.
-func asks(p *program.Program) []string {
+func asks(p *compiled.Program) []string {
 	hops := p.Clusters[hello5000].Endpoints[0].Hops
 	if t := hops[len(hops)-1].TLS; t != nil {
 		return secretsIn(t.Context)
@@ -183,7 +183,7 @@ func TestTLSWaitsForItsSecretForAWhile(t *testing.T) {
 		}
 		c, res := New(o), samples(t)
 		c.Compile(res)
-		push := func() *program.Program {
+		push := func() *compiled.Program {
 			p := c.CompileChanged(res, Changes{TypeCluster: {hello5000}})
 			return p
 		}

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
-	"github.com/gowaypoint/gowaypoint/waypoint/setting"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -28,42 +28,42 @@ import (
 // loadBalancing reads the policy in the two forms that there are: an enum with messages of options, and a list of extensions, which
 // goes before it. Both come from istiod. Which endpoint gets a request is no question of security, and so a policy that is not known
 // here is replaced by LEAST_REQUEST, istiod's default, and noted.
-func (d *decoder) loadBalancing(c *clusterv3.Cluster) (lb program.LB, notes []string) {
-	lb = program.LB{
+func (d *decoder) loadBalancing(c *clusterv3.Cluster) (lb compiled.LB, notes []string) {
+	lb = compiled.LB{
 		ChoiceCount:    2,     // Envoy: power of two choices
 		PanicThreshold: 50,    // Envoy; istiod sends 0
 		MinRingSize:    1024,  // Envoy
 		MaglevTable:    65537, // Envoy
 	}
 	common := c.GetCommonLbConfig()
-	lb.PanicThreshold = setting.Or(common.GetHealthyPanicThreshold(), lb.PanicThreshold)
+	lb.PanicThreshold = xdsvalue.Or(common.GetHealthyPanicThreshold(), lb.PanicThreshold)
 	lb.LocalityWeighted = common.GetLocalityWeightedLbConfig() != nil
 	if p := c.GetLoadBalancingPolicy(); p != nil {
 		return lb, d.lbExtensions(&lb, p, false)
 	}
 	switch c.GetLbPolicy() {
 	case clusterv3.Cluster_ROUND_ROBIN:
-		lb.Policy = program.RoundRobin
+		lb.Policy = compiled.RoundRobin
 		o := c.GetRoundRobinLbConfig().GetSlowStartConfig()
 		lb.SlowStart = slowStart(o.GetSlowStartWindow(), o.GetAggression(), o.GetMinWeightPercent())
 	case clusterv3.Cluster_LEAST_REQUEST:
-		lb.Policy = program.LeastRequest
+		lb.Policy = compiled.LeastRequest
 		o := c.GetLeastRequestLbConfig().GetSlowStartConfig()
 		lb.SlowStart = slowStart(o.GetSlowStartWindow(), o.GetAggression(), o.GetMinWeightPercent())
 	case clusterv3.Cluster_RANDOM:
-		lb.Policy = program.Random
+		lb.Policy = compiled.Random
 	case clusterv3.Cluster_RING_HASH:
-		lb.Policy = program.RingHash
+		lb.Policy = compiled.RingHash
 	case clusterv3.Cluster_MAGLEV:
-		lb.Policy = program.Maglev
+		lb.Policy = compiled.Maglev
 	case clusterv3.Cluster_CLUSTER_PROVIDED:
-		lb.Policy = program.ClusterProvided
+		lb.Policy = compiled.ClusterProvided
 	default:
 		notes = append(notes, instead("lb_policy", c.GetLbPolicy()))
 	}
-	lb.ChoiceCount = setting.Or(c.GetLeastRequestLbConfig().GetChoiceCount(), lb.ChoiceCount)
-	lb.MinRingSize = setting.Or(c.GetRingHashLbConfig().GetMinimumRingSize(), lb.MinRingSize)
-	lb.MaglevTable = setting.Or(c.GetMaglevLbConfig().GetTableSize(), lb.MaglevTable)
+	lb.ChoiceCount = xdsvalue.Or(c.GetLeastRequestLbConfig().GetChoiceCount(), lb.ChoiceCount)
+	lb.MinRingSize = xdsvalue.Or(c.GetRingHashLbConfig().GetMinimumRingSize(), lb.MinRingSize)
+	lb.MaglevTable = xdsvalue.Or(c.GetMaglevLbConfig().GetTableSize(), lb.MaglevTable)
 	return lb, notes
 }
 
@@ -73,7 +73,7 @@ func instead(field string, policy any) string {
 
 // lbExtensions takes the first policy of a list that is known, as Envoy does. Those before it are noted, since Envoy may know them.
 // within: the list is that of a policy for localities.
-func (d *decoder) lbExtensions(lb *program.LB, p *clusterv3.LoadBalancingPolicy, within bool) (notes []string) {
+func (d *decoder) lbExtensions(lb *compiled.LB, p *clusterv3.LoadBalancingPolicy, within bool) (notes []string) {
 	found, unknown := false, ""
 	for _, one := range p.GetPolicies() {
 		a := one.GetTypedExtensionConfig().GetTypedConfig()
@@ -100,7 +100,7 @@ func (d *decoder) lbExtensions(lb *program.LB, p *clusterv3.LoadBalancingPolicy,
 }
 
 // lbExtension reads one policy, and tells whether it is known.
-func (d *decoder) lbExtension(lb *program.LB, a *anypb.Any, within bool) (notes []string, known bool) {
+func (d *decoder) lbExtension(lb *compiled.LB, a *anypb.Any, within bool) (notes []string, known bool) {
 	e, err := d.any(a)
 	if err != nil {
 		return nil, false
@@ -113,29 +113,29 @@ func (d *decoder) lbExtension(lb *program.LB, a *anypb.Any, within bool) (notes 
 	}
 	switch m := e.Message.(type) {
 	case *roundv3.RoundRobin:
-		lb.Policy = program.RoundRobin
+		lb.Policy = compiled.RoundRobin
 		slowly(m.GetSlowStartConfig())
 		weighted(m.GetLocalityLbConfig())
 	case *leastv3.LeastRequest:
-		lb.Policy = program.LeastRequest
-		lb.ChoiceCount = setting.Or(m.GetChoiceCount(), lb.ChoiceCount)
+		lb.Policy = compiled.LeastRequest
+		lb.ChoiceCount = xdsvalue.Or(m.GetChoiceCount(), lb.ChoiceCount)
 		slowly(m.GetSlowStartConfig())
 		weighted(m.GetLocalityLbConfig())
 	case *randomv3.Random:
-		lb.Policy = program.Random
+		lb.Policy = compiled.Random
 		weighted(m.GetLocalityLbConfig())
 	case *ringv3.RingHash:
-		lb.Policy = program.RingHash
-		lb.MinRingSize = setting.Or(m.GetMinimumRingSize(), lb.MinRingSize)
+		lb.Policy = compiled.RingHash
+		lb.MinRingSize = xdsvalue.Or(m.GetMinimumRingSize(), lb.MinRingSize)
 		lb.LocalityWeighted = lb.LocalityWeighted || m.GetLocalityWeightedLbConfig() != nil
 	case *maglevv3.Maglev:
-		lb.Policy = program.Maglev
-		lb.MaglevTable = setting.Or(m.GetTableSize(), lb.MaglevTable)
+		lb.Policy = compiled.Maglev
+		lb.MaglevTable = xdsvalue.Or(m.GetTableSize(), lb.MaglevTable)
 		lb.LocalityWeighted = lb.LocalityWeighted || m.GetLocalityWeightedLbConfig() != nil
 	case *providedv3.ClusterProvided:
-		lb.Policy = program.ClusterProvided
+		lb.Policy = compiled.ClusterProvided
 	case *byloadv3.ClientSideWeightedRoundRobin:
-		lb.Policy, lb.Loads = program.ByLoad, loadReports(m)
+		lb.Policy, lb.Loads = compiled.ByLoad, loadReports(m)
 		slowly(m.GetSlowStartConfig())
 	case *wrrv3.WrrLocality: // localities by weight, and a policy of its own for the endpoints of each
 		if within {
@@ -150,22 +150,22 @@ func (d *decoder) lbExtension(lb *program.LB, a *anypb.Any, within bool) (notes 
 }
 
 // loadReports fills in Envoy's defaults.
-func loadReports(m *byloadv3.ClientSideWeightedRoundRobin) *program.LoadReports {
-	return &program.LoadReports{
-		Blackout:     setting.Duration(m.GetBlackoutPeriod(), 10*time.Second),
-		Expiration:   setting.Duration(m.GetWeightExpirationPeriod(), 3*time.Minute),
-		Update:       max(setting.Duration(m.GetWeightUpdatePeriod(), time.Second), 100*time.Millisecond),
-		ErrorPenalty: max(float64(setting.Or(m.GetErrorUtilizationPenalty(), 1)), 0),
+func loadReports(m *byloadv3.ClientSideWeightedRoundRobin) *compiled.LoadReports {
+	return &compiled.LoadReports{
+		Blackout:     xdsvalue.Duration(m.GetBlackoutPeriod(), 10*time.Second),
+		Expiration:   xdsvalue.Duration(m.GetWeightExpirationPeriod(), 3*time.Minute),
+		Update:       max(xdsvalue.Duration(m.GetWeightUpdatePeriod(), time.Second), 100*time.Millisecond),
+		ErrorPenalty: max(float64(xdsvalue.Or(m.GetErrorUtilizationPenalty(), 1)), 0),
 		Metrics:      m.GetMetricNamesForComputingUtilization(),
 	}
 }
 
 // slowStart fills in Envoy's defaults.
-func slowStart(window *durationpb.Duration, aggression *corev3.RuntimeDouble, least *typev3.Percent) *program.SlowStart {
+func slowStart(window *durationpb.Duration, aggression *corev3.RuntimeDouble, least *typev3.Percent) *compiled.SlowStart {
 	if window.AsDuration() <= 0 {
 		return nil
 	}
-	s := &program.SlowStart{Window: window.AsDuration(), Aggression: 1, MinWeight: min(max(setting.Or(least, 10)/100, 0), 1)}
+	s := &compiled.SlowStart{Window: window.AsDuration(), Aggression: 1, MinWeight: min(max(xdsvalue.Or(least, 10)/100, 0), 1)}
 	if a := aggression.GetDefaultValue(); a > 0 {
 		s.Aggression = a
 	}

@@ -9,9 +9,9 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
-	"github.com/gowaypoint/gowaypoint/waypoint/setting"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
@@ -24,8 +24,8 @@ type compiledListener struct {
 	faulty  []*compiledChain // those of them that have something wrong
 
 	// It has a socket, or is an internal one; both if it did not decode.
-	socket   *program.Listener
-	dispatch *program.Dispatch
+	socket   *compiled.Listener
+	dispatch *compiled.Dispatch
 	ranges   []*compiledRange // of the matcher
 	findings []*tally
 	notes    []string
@@ -52,8 +52,8 @@ func (g *graph) listener(name string, r Resource, old *compiledListener) *compil
 	out := &compiledListener{message: r.parts(), served: old != nil && (old.served || old.refused() == nil)}
 	l, chains, err := r.take()
 	if err != nil { // it refuses wherever it may stand
-		out.socket = &program.Listener{Name: name, Refused: err}
-		out.dispatch = &program.Dispatch{Name: name, Ranges: program.NewRanges(0), Refused: err}
+		out.socket = &compiled.Listener{Name: name, Refused: err}
+		out.dispatch = &compiled.Dispatch{Name: name, Ranges: compiled.NewRanges(0), Refused: err}
 		return out
 	}
 	c := &listenerCompiler{decoder: newDecoder(), graph: g, listener: l, out: out, old: old}
@@ -163,7 +163,7 @@ func (l *compiledListener) filterChains() []*compiledChain {
 
 // socket compiles a listener with an address: the HBONE port.
 func (c *listenerCompiler) socket(l *listenerv3.Listener) {
-	out := &program.Listener{Name: l.GetName()}
+	out := &compiled.Listener{Name: l.GetName()}
 	var errs []error
 	addrs := []*corev3.Address{l.GetAddress()}
 	for _, a := range l.GetAdditionalAddresses() {
@@ -215,9 +215,9 @@ const defaultInspectTimeout = 15 * time.Second
 
 // dispatch compiles an internal listener, which picks a chain by where a tunnel leads.
 func (c *listenerCompiler) dispatch(l *listenerv3.Listener, logs []filter.AccessLog) {
-	out := &program.Dispatch{
+	out := &compiled.Dispatch{
 		Name:              l.GetName(),
-		InspectTimeout:    setting.Duration(l.GetListenerFiltersTimeout(), defaultInspectTimeout),
+		InspectTimeout:    xdsvalue.Duration(l.GetListenerFiltersTimeout(), defaultInspectTimeout),
 		ContinueOnTimeout: l.GetContinueOnListenerFiltersTimeout(),
 		BufferLimit:       int(l.GetPerConnectionBufferLimitBytes().GetValue()),
 		Logs:              logs,
@@ -263,7 +263,7 @@ func (c *listenerCompiler) dispatch(l *listenerv3.Listener, logs []filter.Access
 		errs = append(errs, errors.New("filter_chains: must not be empty"))
 	}
 	if out.Ranges == nil {
-		out.Ranges = program.NewRanges(0)
+		out.Ranges = compiled.NewRanges(0)
 	}
 	c.out.dispatch, c.out.ranges = out, m.kept
 	c.out.findings = slices.Concat(m.findings, []*tally{c.census.take(c.decoder, l)})
@@ -271,6 +271,6 @@ func (c *listenerCompiler) dispatch(l *listenerv3.Listener, logs []filter.Access
 	out.Refused = errors.Join(append(errs, refusedBy(c.out.findings...))...)
 }
 
-func takesAll(ch *compiledChain) *program.PortMatch {
-	return &program.PortMatch{Any: &program.ProtocolMatch{Chain: ch.out}}
+func takesAll(ch *compiledChain) *compiled.PortMatch {
+	return &compiled.PortMatch{Any: &compiled.ProtocolMatch{Chain: ch.out}}
 }

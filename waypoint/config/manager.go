@@ -3,7 +3,7 @@ package config
 import (
 	"google.golang.org/protobuf/proto"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 )
@@ -63,7 +63,7 @@ func (c *chainCompiler) manager(raw []byte) {
 
 // compileManager returns a compiler of its own, which has collected what is to be said of the manager.
 func (c *chainCompiler) compileManager(raw []byte) *chainCompiler {
-	x := &chainCompiler{decoder: newDecoder(), from: &reader{graph: c.from.graph}, out: &compiledChain{out: &program.Chain{}}}
+	x := &chainCompiler{decoder: newDecoder(), from: &reader{graph: c.from.graph}, out: &compiledChain{out: &compiled.Chain{}}}
 	of := &hcmv3.HttpConnectionManager{}
 	if err := proto.Unmarshal(raw, of); err != nil {
 		x.fail("not a valid %s: %w", typeManager, err)

@@ -6,8 +6,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // memo has what the parts of the last configuration were compiled to. A part serves again if its bytes are the same, and it would find all else that it asked for as it
@@ -17,11 +17,11 @@ import (
 type memo struct {
 	listeners map[string]*compiledListener
 	clusters  map[string]*compiledCluster
-	led       map[string]target           // where the names of internal listeners led
-	inside    map[string]*program.Cluster // those that lead to an internal listener which picks a chain
-	waiting   map[string]bool             // clusters that stay as they were until a secret comes
-	faulty    map[string]bool             // clusters that have something wrong
-	secrets   map[Secret]int              // how many clusters name each
+	led       map[string]target            // where the names of internal listeners led
+	inside    map[string]*compiled.Cluster // those that lead to an internal listener which picks a chain
+	waiting   map[string]bool              // clusters that stay as they were until a secret comes
+	faulty    map[string]bool              // clusters that have something wrong
+	secrets   map[Secret]int               // how many clusters name each
 
 	byAssignment map[string][]string // clusters by the name that istiod has for their endpoints
 	// edsBefore has the assignments that have come into use or gone out of it since EDSChanges, and whether they were in use then.
@@ -30,7 +30,7 @@ type memo struct {
 
 func newMemo() memo {
 	return memo{
-		listeners: map[string]*compiledListener{}, clusters: map[string]*compiledCluster{}, inside: map[string]*program.Cluster{}, waiting: map[string]bool{},
+		listeners: map[string]*compiledListener{}, clusters: map[string]*compiledCluster{}, inside: map[string]*compiled.Cluster{}, waiting: map[string]bool{},
 		faulty: map[string]bool{}, secrets: map[Secret]int{}, byAssignment: map[string][]string{}, edsBefore: map[string]bool{},
 	}
 }
@@ -66,7 +66,7 @@ type targetInput struct {
 
 // target is what an internal listener does with a connection: it picks a chain, or sends it along a path. Neither: there is no such listener.
 type target struct {
-	dispatch *program.Dispatch
+	dispatch *compiled.Dispatch
 	path     *path
 }
 

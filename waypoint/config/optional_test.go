@@ -11,9 +11,9 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
-	"github.com/gowaypoint/gowaypoint/waypoint/fields"
-	"github.com/gowaypoint/gowaypoint/waypoint/filter/builtin"
-	_ "github.com/gowaypoint/gowaypoint/waypoint/filter/compressor/brotli" // its configuration is in the table, too
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/builtin"
+	_ "github.com/gowaypoint/gowaypoint/waypoint/filters/compressor/brotli" // its configuration is in the table, too
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 
 	xdstype "github.com/cncf/xds/go/udpa/type/v1"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
@@ -59,8 +59,8 @@ func TestOptionalIsNoExcuse(t *testing.T) {
 		t.Fatal(err)
 	}
 	types := []string{"example.com.unknown.Filter"}
-	for name, r := range fields.Load().Types {
-		if r.Class == fields.Refused && strings.HasPrefix(name, "envoy.extensions.filters.http.") {
+	for name, r := range xdsfields.Load().Types {
+		if r.Class == xdsfields.Refused && strings.HasPrefix(name, "envoy.extensions.filters.http.") {
 			types = append(types, name)
 		}
 	}
@@ -79,10 +79,10 @@ func TestOptionalIsNoExcuse(t *testing.T) {
 // What the table calls refused as a whole is not among the filters that are there.
 func TestRefusedTypesAreNotBuiltIn(t *testing.T) {
 	r := builtin.Registry(builtin.Dependencies{})
-	for name, line := range fields.Load().Types {
+	for name, line := range xdsfields.Load().Types {
 		_, http := r.HTTP[name]
 		_, network := r.Network[name]
-		if (http || network) && line.Class == fields.Refused {
+		if (http || network) && line.Class == xdsfields.Refused {
 			t.Errorf("%s is built in by now: replace its line by one per field", name)
 		}
 	}

@@ -5,9 +5,9 @@ import (
 	"maps"
 	"net/netip"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -64,7 +64,7 @@ type pathCluster struct {
 }
 
 // hops returns the way for one connection, outermost first.
-func (p *path) hops(e pathEnv) ([]program.Hop, error) {
+func (p *path) hops(e pathEnv) ([]compiled.Hop, error) {
 	if p.err != nil {
 		return nil, p.err
 	}
@@ -117,7 +117,7 @@ func (p *path) hops(e pathEnv) ([]program.Hop, error) {
 	if !ok || authority == "" {
 		return nil, fmt.Errorf("listener %q: tunneling_config.hostname is empty for this endpoint because its metadata has no destination", p.listener)
 	}
-	c := &program.Connect{Authority: authority, UsePost: p.usePost, Told: p.told, Cluster: p.to.name}
+	c := &compiled.Connect{Authority: authority, UsePost: p.usePost, Told: p.told, Cluster: p.to.name}
 	for _, h := range p.headers {
 		v, ok := h.value.eval(&e)
 		if !ok { // "-", which Envoy would send, says nothing
@@ -126,17 +126,17 @@ func (p *path) hops(e pathEnv) ([]program.Hop, error) {
 		c.Headers = append(c.Headers, header.Field{Name: h.name, Value: v, ID: header.Lookup(h.name)})
 	}
 	to := &p.to.base.out
-	return append(hops, program.Hop{Connect: c, HTTP2: to.HTTP2, IdleTimeout: to.IdleTimeout, MaxRequests: to.MaxRequests}), nil
+	return append(hops, compiled.Hop{Connect: c, HTTP2: to.HTTP2, IdleTimeout: to.IdleTimeout, MaxRequests: to.MaxRequests}), nil
 }
 
 // reach returns the hops up to the path's cluster.
-func (p *path) reach(e pathEnv, shared map[string]stateValue) ([]program.Hop, error) {
+func (p *path) reach(e pathEnv, shared map[string]stateValue) ([]compiled.Hop, error) {
 	c := &p.to
 	switch {
 	case c.next != nil:
 		return c.next.hops(pathEnv{meta: c.nextMeta, passed: c.socket, state: shared})
 	case c.dial != "":
-		return []program.Hop{{Dial: c.dial}}, nil
+		return []compiled.Hop{{Dial: c.dial}}, nil
 	}
 	// Envoy's order for ORIGINAL_DST: filter state, metadata, the restored local address.
 	dst := e.local

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
@@ -122,7 +122,7 @@ func (e planEntry) addTo(p *recheck.Plan) (isStage bool) {
 // No route is matched after a push, so the per-route configuration of a filter
 // counts as part of the filter's own. An RBAC filter that depends on the route
 // cannot be evaluated again, and counts as a guard.
-func (c *chainCompiler) planRoutes(h *program.HTTP, rc *routev3.RouteConfiguration) {
+func (c *chainCompiler) planRoutes(h *compiled.HTTP, rc *routev3.RouteConfiguration) {
 	if len(c.off) == 0 && len(c.perRouteNames) == 0 {
 		return
 	}

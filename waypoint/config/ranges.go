@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	matcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
 )
@@ -38,7 +38,7 @@ type lead struct {
 type addressRange struct {
 	prefix    netip.Prefix
 	exclusive bool
-	to        *program.PortMatch
+	to        *compiled.PortMatch
 }
 
 // ipMatcher returns the serialised IPMatcher that an Any holds.
@@ -134,8 +134,8 @@ func (m *matching) compileRange(raw []byte) *compiledRange {
 }
 
 // single makes a table of addresses, which istiod sends for services. It returns nil if one is a prefix, or is there twice.
-func single(all []addressRange, last *program.PortMatch) *program.Ranges {
-	out := program.NewRanges(len(all))
+func single(all []addressRange, last *compiled.PortMatch) *compiled.Ranges {
+	out := compiled.NewRanges(len(all))
 	for _, r := range all {
 		if !r.prefix.IsSingleIP() || !out.Add(r.prefix, mergePorts(r.to, last)) {
 			return nil
@@ -146,12 +146,12 @@ func single(all []addressRange, last *program.PortMatch) *program.Ranges {
 
 // fallThrough makes a table in which each prefix has what it leads to, completed by what the shorter prefixes around it, and finally no
 // prefix at all, lead to.
-func fallThrough(all []addressRange, last *program.PortMatch) *program.Ranges {
+func fallThrough(all []addressRange, last *compiled.PortMatch) *compiled.Ranges {
 	if out := single(all, last); out != nil {
 		return out
 	}
 	// own is what the ranges with a prefix lead to; inherited is the same for longer prefixes, without the exclusive ones.
-	type leads struct{ own, inherited *program.PortMatch }
+	type leads struct{ own, inherited *compiled.PortMatch }
 	of := make(map[netip.Prefix]leads, len(all))
 	var lengths []int
 	for _, r := range all {
@@ -168,7 +168,7 @@ func fallThrough(all []addressRange, last *program.PortMatch) *program.Ranges {
 		}
 	}
 	slices.Sort(lengths)
-	into := program.NewRanges(len(of))
+	into := compiled.NewRanges(len(of))
 	for p, l := range of {
 		to := l.own
 		for _, bits := range slices.Backward(lengths) {

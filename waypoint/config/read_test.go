@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/fields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
 // A field is honoured only if somebody reads what it was compiled into: each field of a program or route type that fields.txt
@@ -26,10 +26,10 @@ func TestHonouredFieldsAreRead(t *testing.T) {
 		return false
 	}
 	unread := map[string][]string{}
-	for path, r := range fields.Load().Rules {
+	for path, r := range xdsfields.Load().Rules {
 		needs, _, _ := strings.Cut(r.Why, ": ")
 		for i, id := range strings.Split(needs, " + ") {
-			if r.Class == fields.Honoured && strings.Count(id, ".") == 2 && !read(id, i > 0) {
+			if r.Class == xdsfields.Honoured && strings.Count(id, ".") == 2 && !read(id, i > 0) {
 				unread[id] = append(unread[id], path)
 			}
 		}

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	matcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
 	listenerv3 "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
@@ -28,7 +28,7 @@ func TestPushesComeToWhatIsThere(t *testing.T) {
 		c.forgetful = true
 		var trail []string
 		shared := map[string][]byte{}
-		older := map[*program.Program]string{}
+		older := map[*compiled.Program]string{}
 		for push := range 6 {
 			if push > 0 {
 				trail = append(trail, change(t, all, r))

@@ -3,7 +3,7 @@ package config
 import (
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/fields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
 func TestSamplesCompileCompletely(t *testing.T) {
@@ -12,7 +12,7 @@ func TestSamplesCompileCompletely(t *testing.T) {
 		t.Errorf("refused: %s: %s", r.Resource, r.Reason)
 	}
 	for _, e := range rep.Entries {
-		if e.Class > fields.Inert {
+		if e.Class > xdsfields.Inert {
 			t.Errorf("%v: %s (%s = %s): %s", e.Class, e.Path, e.Resource, e.Example, e.Why)
 		}
 	}
@@ -22,5 +22,5 @@ func TestSamplesCompileCompletely(t *testing.T) {
 	if len(p.Listeners) != 1 || p.Listeners[0].Name != "connect_terminate" || p.Listeners[0].TLS == nil {
 		t.Fatalf("listeners: %+v", p.Listeners)
 	}
-	t.Logf("%d honoured, %d inert", rep.Counts[fields.Honoured], rep.Counts[fields.Inert])
+	t.Logf("%d honoured, %d inert", rep.Counts[xdsfields.Honoured], rep.Counts[xdsfields.Inert])
 }

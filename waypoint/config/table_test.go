@@ -16,7 +16,7 @@ import (
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	tcpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/fields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
 func descriptor(t *testing.T, message string) protoreflect.MessageDescriptor {
@@ -31,7 +31,7 @@ func descriptor(t *testing.T, message string) protoreflect.MessageDescriptor {
 
 // Every line names a field that exists, and every value of an enum one that exists.
 func TestTableNamesFields(t *testing.T) {
-	tab := fields.Load()
+	tab := xdsfields.Load()
 	for _, path := range slices.Sorted(maps.Keys(tab.Rules)) {
 		if strings.HasPrefix(path, "struct:") {
 			continue // known by TypedStruct only: there is no descriptor
@@ -56,7 +56,7 @@ func TestTableNamesFields(t *testing.T) {
 
 // What an honoured field leads to is decided field by field, so every message that can be reached has a section.
 func TestTableIsClosed(t *testing.T) {
-	tab := fields.Load()
+	tab := xdsfields.Load()
 	for message := range tab.Messages {
 		if strings.HasPrefix(message, "struct:") {
 			continue
@@ -68,7 +68,7 @@ func TestTableIsClosed(t *testing.T) {
 		for i := range d.Fields().Len() {
 			fd := d.Fields().Get(i)
 			r := tab.Rules[message+"."+string(fd.Name())]
-			if r == nil || r.Class != fields.Honoured || r.Whole {
+			if r == nil || r.Class != xdsfields.Honoured || r.Whole {
 				continue
 			}
 			below := fd.Message()
@@ -86,11 +86,11 @@ func TestTableIsClosed(t *testing.T) {
 // Every honoured field says where; the identifiers of packages that are here must exist, so that what is renamed or removed
 // takes its line along.
 func TestTableNamesCode(t *testing.T) {
-	known := map[string]map[string]bool{"config": identifiers(t, "."), "program": identifiers(t, "../program"), "route": identifiers(t, "../route")}
-	tab := fields.Load()
+	known := map[string]map[string]bool{"config": identifiers(t, "."), "compiled": identifiers(t, "../compiled"), "route": identifiers(t, "../route")}
+	tab := xdsfields.Load()
 	for _, path := range slices.Sorted(maps.Keys(tab.Rules)) {
 		r := tab.Rules[path]
-		if r.Class != fields.Honoured {
+		if r.Class != xdsfields.Honoured {
 			continue
 		}
 		where, _, _ := strings.Cut(r.Why, ":")
@@ -101,7 +101,7 @@ func TestTableNamesCode(t *testing.T) {
 		}
 		pkg, name, ok := strings.Cut(where, ".")
 		if !ok || known[pkg] == nil || !known[pkg][name] {
-			t.Errorf("%s: %q is no identifier of config, program or route", path, where)
+			t.Errorf("%s: %q is no identifier of config, compiled or route", path, where)
 		}
 	}
 }
@@ -153,15 +153,15 @@ func typeIdentifiers(ts *ast.TypeSpec, out map[string]bool) {
 
 func TestPerConnectionHeaderIsReported(t *testing.T) {
 	const path = "envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy.TunnelingConfig.headers_to_add"
-	for value, want := range map[string]fields.Class{
-		"waypoint": fields.Honoured,
-		"%FILTER_STATE(istio.double_hbone.hbone_target_address:PLAIN)%": fields.Honoured,
-		"%FILTER_STATE(io.istio.baggage:PLAIN)%":                        fields.Honoured,
-		"%FILTER_STATE(my.own:PLAIN)%":                                  fields.Reported,
+	for value, want := range map[string]xdsfields.Class{
+		"waypoint": xdsfields.Honoured,
+		"%FILTER_STATE(istio.double_hbone.hbone_target_address:PLAIN)%": xdsfields.Honoured,
+		"%FILTER_STATE(io.istio.baggage:PLAIN)%":                        xdsfields.Honoured,
+		"%FILTER_STATE(my.own:PLAIN)%":                                  xdsfields.Reported,
 	} {
 		m := &tcpv3.TcpProxy{TunnelingConfig: &tcpv3.TcpProxy_TunnelingConfig{HeadersToAdd: []*corev3.HeaderValueOption{
 			{Header: &corev3.HeaderValue{Key: "plain", Value: "x"}}, {Header: &corev3.HeaderValue{Key: "baggage", Value: value}}}}}
-		got := fields.Honoured
+		got := xdsfields.Honoured
 		for _, f := range newCensus().take(newDecoder(), m).found {
 			if strings.HasPrefix(f.Path, path) {
 				got = f.Class

@@ -8,7 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	endpointv3 "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
@@ -22,7 +22,7 @@ import (
 // transport is a compiled upstream transport socket.
 type transport struct {
 	// hops are its layers in wire order: the PROXY header goes out first, in clear, then TLS.
-	hops []program.Hop
+	hops []compiled.Hop
 	// hostMetadata are the namespaces of endpoint metadata that an internal listener gets to see.
 	hostMetadata []string
 	secrets      []Secret
@@ -35,7 +35,7 @@ func (t *transport) passes(namespace string) bool { return slices.Contains(t.hos
 
 // tellsClient tells whether a PROXY header goes out first.
 func (t *transport) tellsClient() bool {
-	return slices.ContainsFunc(t.hops, func(h program.Hop) bool { return h.Proxy != program.NoProxyProtocol })
+	return slices.ContainsFunc(t.hops, func(h compiled.Hop) bool { return h.Proxy != compiled.NoProxyProtocol })
 }
 
 // transport compiles a transport socket; nil is plaintext.
@@ -61,17 +61,17 @@ func (d *decoder) transport(ts *corev3.TransportSocket) *transport {
 	switch m := e.Message.(type) {
 	case *rawv3.RawBuffer:
 	case *tlsv3.UpstreamTlsContext:
-		t.hops = []program.Hop{{TLS: &program.ClientTLS{Key: contentKey(m), Context: m}}}
+		t.hops = []compiled.Hop{{TLS: &compiled.ClientTLS{Key: contentKey(m), Context: m}}}
 		t.secrets = secretsOf(m.GetCommonTlsContext())
 	case *internalv3.InternalUpstreamTransport:
 		return d.internalUpstream(m)
 	case *proxyv3.ProxyProtocolUpstreamTransport:
 		inner := d.transport(m.GetTransportSocket())
-		v := program.ProxyV1
+		v := compiled.ProxyV1
 		if m.GetConfig().GetVersion() == corev3.ProxyProtocolConfig_V2 {
-			v = program.ProxyV2
+			v = compiled.ProxyV2
 		}
-		inner.hops = append([]program.Hop{{Proxy: v}}, inner.hops...)
+		inner.hops = append([]compiled.Hop{{Proxy: v}}, inner.hops...)
 		return inner
 	default:
 		t.refused = fmt.Errorf("transport_socket %q: %s is not supported", ts.GetName(), e.Type)
@@ -80,7 +80,7 @@ func (d *decoder) transport(ts *corev3.TransportSocket) *transport {
 }
 
 // downstreamTLS compiles the transport socket of a chain; nil, nil is plaintext.
-func (d *decoder) downstreamTLS(ts *corev3.TransportSocket) (*program.ServerTLS, []Secret, error) {
+func (d *decoder) downstreamTLS(ts *corev3.TransportSocket) (*compiled.ServerTLS, []Secret, error) {
 	if ts == nil {
 		return nil, nil, nil
 	}
@@ -89,7 +89,7 @@ func (d *decoder) downstreamTLS(ts *corev3.TransportSocket) (*program.ServerTLS,
 		return nil, nil, fmt.Errorf("transport_socket.typed_config: %w", err)
 	}
 	if m, ok := e.Message.(*tlsv3.DownstreamTlsContext); ok {
-		return &program.ServerTLS{Key: contentKey(m), Context: m}, secretsOf(m.GetCommonTlsContext()), nil
+		return &compiled.ServerTLS{Key: contentKey(m), Context: m}, secretsOf(m.GetCommonTlsContext()), nil
 	}
 	if e.Type == typeRawBuffer {
 		return nil, nil, nil

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
-	"github.com/gowaypoint/gowaypoint/waypoint/setting"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/config/common/matcher/v3"
@@ -26,7 +26,7 @@ const defaultUpstreamIdle = time.Hour
 const maxHeadKiB = 8192
 
 // upstreamHTTP reads how the connections of a cluster speak HTTP: from HttpProtocolOptions, or the fields of Cluster that it replaced.
-func (d *decoder) upstreamHTTP(c *clusterv3.Cluster, out *program.Cluster) (notes []string, err error) {
+func (d *decoder) upstreamHTTP(c *clusterv3.Cluster, out *compiled.Cluster) (notes []string, err error) {
 	out.IdleTimeout = defaultUpstreamIdle
 	for key := range c.GetTypedExtensionProtocolOptions() {
 		if key != httpOptionsKey {
@@ -38,11 +38,11 @@ func (d *decoder) upstreamHTTP(c *clusterv3.Cluster, out *program.Cluster) (note
 		//nolint:staticcheck // the deprecated fields are what Envoy falls back to
 		h1, h2, common, maxReq := c.GetHttpProtocolOptions(), c.GetHttp2ProtocolOptions(), c.GetCommonHttpProtocolOptions(), c.GetMaxRequestsPerConnection()
 		if h2 != nil {
-			out.Protocol, out.HTTP2 = program.UpstreamHTTP2, http2(h2)
+			out.Protocol, out.HTTP2 = compiled.UpstreamHTTP2, http2(h2)
 		}
 		out.Heads.Case = d.headerCase(h1)
 		upstreamCommon(out, common)
-		out.MaxRequests = setting.Or(maxReq, out.MaxRequests)
+		out.MaxRequests = xdsvalue.Or(maxReq, out.MaxRequests)
 		if names := c.GetUpstreamHttpProtocolOptions(); names != nil {
 			upstreamNames(out, names)
 		} else if c.GetClusterType() != nil { // names that clients choose are verified unless somebody says otherwise
@@ -74,12 +74,12 @@ func (d *decoder) upstreamHTTP(c *clusterv3.Cluster, out *program.Cluster) (note
 		case *upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_HttpProtocolOptions:
 			out.Heads.Case = d.headerCase(e.HttpProtocolOptions)
 		case *upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_Http2ProtocolOptions:
-			out.Protocol, out.HTTP2 = program.UpstreamHTTP2, http2(e.Http2ProtocolOptions)
+			out.Protocol, out.HTTP2 = compiled.UpstreamHTTP2, http2(e.Http2ProtocolOptions)
 		default:
 			return notes, errors.New("explicit_http_config: only HTTP/1.1 and HTTP/2 are supported upstream")
 		}
 	case *upstreamv3.HttpProtocolOptions_UseDownstreamProtocolConfig:
-		out.Protocol, out.HTTP2 = program.UseDownstream, http2(p.UseDownstreamProtocolConfig.GetHttp2ProtocolOptions())
+		out.Protocol, out.HTTP2 = compiled.UseDownstream, http2(p.UseDownstreamProtocolConfig.GetHttp2ProtocolOptions())
 		out.Heads.Case = d.headerCase(p.UseDownstreamProtocolConfig.GetHttpProtocolOptions())
 	default:
 		return notes, errors.New("HttpProtocolOptions: explicit_http_config or use_downstream_protocol_config is required; auto_config is not supported")
@@ -110,13 +110,13 @@ func errorStatuses(m *matcherv3.MatchPredicate) (out []int) {
 
 // upstreamNames applies the options that derive the SNI and the expected
 // certificate name from each request.
-func upstreamNames(out *program.Cluster, o *corev3.UpstreamHttpProtocolOptions) {
+func upstreamNames(out *compiled.Cluster, o *corev3.UpstreamHttpProtocolOptions) {
 	out.AutoSNI, out.AutoSANValidation = o.GetAutoSni(), o.GetAutoSanValidation()
 	out.SNIHeader = strings.ToLower(o.GetOverrideAutoSniHeader())
 }
 
-func upstreamCommon(out *program.Cluster, o *corev3.HttpProtocolOptions) {
-	out.IdleTimeout = setting.Duration(o.GetIdleTimeout(), out.IdleTimeout)
+func upstreamCommon(out *compiled.Cluster, o *corev3.HttpProtocolOptions) {
+	out.IdleTimeout = xdsvalue.Duration(o.GetIdleTimeout(), out.IdleTimeout)
 	out.MaxConnectionDuration = o.GetMaxConnectionDuration().AsDuration()
 	out.MaxRequests = o.GetMaxRequestsPerConnection().GetValue()
 	out.MaxStreamDuration = o.GetMaxStreamDuration().AsDuration()
@@ -124,8 +124,8 @@ func upstreamCommon(out *program.Cluster, o *corev3.HttpProtocolOptions) {
 	out.Heads.MaxFields = int(o.GetMaxHeadersCount().GetValue())
 }
 
-func http2(o *corev3.Http2ProtocolOptions) program.HTTP2 {
-	return program.HTTP2{
+func http2(o *corev3.Http2ProtocolOptions) compiled.HTTP2 {
+	return compiled.HTTP2{
 		MaxConcurrentStreams:    o.GetMaxConcurrentStreams().GetValue(),
 		InitialStreamWindow:     o.GetInitialStreamWindowSize().GetValue(),
 		InitialConnectionWindow: o.GetInitialConnectionWindowSize().GetValue(),

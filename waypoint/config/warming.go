@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // A filter chain is warming while it waits for an extension config (ECDS), a
@@ -29,7 +29,7 @@ type warming struct {
 	since time.Time
 	// previous serves until the chain is warm. It is nil if the chain is new or
 	// its previous version failed closed.
-	previous *program.Chain
+	previous *compiled.Chain
 }
 
 // startWarming marks a newly compiled chain as warming if it waits for
@@ -51,7 +51,7 @@ func startWarming(ch, last *compiledChain) {
 
 // warmingDeadline returns when the warming chain stops waiting.
 func (c *compiledChain) warmingDeadline() time.Time {
-	if slices.ContainsFunc(c.awaits, func(a program.Await) bool { return a.Slow }) {
+	if slices.ContainsFunc(c.awaits, func(a compiled.Await) bool { return a.Slow }) {
 		return c.warming.since.Add(moduleTimeout)
 	}
 	return c.warming.since.Add(resourceTimeout)
@@ -59,7 +59,7 @@ func (c *compiledChain) warmingDeadline() time.Time {
 
 // updateWarming records the listener's warming chains in p, and ends the waits
 // that have timed out.
-func (c *Compiler) updateWarming(ls *compiledListener, p *program.Program) {
+func (c *Compiler) updateWarming(ls *compiledListener, p *compiled.Program) {
 	for _, ch := range ls.faulty {
 		if ch.warming == nil {
 			continue
@@ -70,7 +70,7 @@ func (c *Compiler) updateWarming(ls *compiledListener, p *program.Program) {
 			continue
 		}
 		if p.Warming == nil {
-			p.Warming = map[*program.Chain]*program.Chain{}
+			p.Warming = map[*compiled.Chain]*compiled.Chain{}
 		}
 		p.Warming[ch.out] = ch.warming.previous
 		if c.nextWarmingDeadline.IsZero() || deadline.Before(c.nextWarmingDeadline) {

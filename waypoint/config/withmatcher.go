@@ -7,10 +7,10 @@ import (
 
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/withmatcher"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
-	"github.com/gowaypoint/gowaypoint/waypoint/setting"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 
 	xdsv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
 	matchingv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/common/matching/v3"
@@ -28,7 +28,7 @@ const (
 )
 
 // withMatcher compiles an ExtensionWithMatcher named name.
-func (c *chainCompiler) withMatcher(name string, m *matchingv3.ExtensionWithMatcher, h *program.HTTP) (filter.HTTP, error) {
+func (c *chainCompiler) withMatcher(name string, m *matchingv3.ExtensionWithMatcher, h *compiled.HTTP) (filter.HTTP, error) {
 	packed := m.GetExtensionConfig().GetTypedConfig()
 	e, err := c.any(packed)
 	if err != nil {
@@ -79,7 +79,7 @@ func (c *chainCompiler) routeMatcher(name string, m *matchingv3.ExtensionWithMat
 }
 
 // filterMatcher compiles the matcher for a wrapped filter of the given type.
-func (c *chainCompiler) filterMatcher(name, innerType string, tree *xdsv3.Matcher, h *program.HTTP) (*withmatcher.Matcher, error) {
+func (c *chainCompiler) filterMatcher(name, innerType string, tree *xdsv3.Matcher, h *compiled.HTTP) (*withmatcher.Matcher, error) {
 	m, err := withmatcher.Compile(tree, func(config *anypb.Any) (*withmatcher.Action, error) {
 		e, err := c.any(config)
 		if err != nil {
@@ -103,7 +103,7 @@ func (c *chainCompiler) filterMatcher(name, innerType string, tree *xdsv3.Matche
 }
 
 // executeAction compiles the filters that a composite filter delegates to.
-func (c *chainCompiler) executeAction(name string, m *compositev3.ExecuteFilterAction, h *program.HTTP) (*withmatcher.Action, error) {
+func (c *chainCompiler) executeAction(name string, m *compositev3.ExecuteFilterAction, h *compiled.HTTP) (*withmatcher.Action, error) {
 	c.extra = append(c.extra, m) // The census does not look into matchers.
 	configs := m.GetFilterChain().GetTypedConfig()
 	if len(configs) == 0 {
@@ -111,7 +111,7 @@ func (c *chainCompiler) executeAction(name string, m *compositev3.ExecuteFilterA
 	}
 	action := new(withmatcher.Action)
 	if p := m.GetSamplePercent(); p != nil {
-		numerator, denominator := setting.Fraction(p.GetDefaultValue())
+		numerator, denominator := xdsvalue.Fraction(p.GetDefaultValue())
 		action.Unsampled = 1 - float64(numerator)/float64(denominator)
 	}
 	for _, config := range configs {
@@ -125,7 +125,7 @@ func (c *chainCompiler) executeAction(name string, m *compositev3.ExecuteFilterA
 
 // innerFilter compiles a filter inside an ExtensionWithMatcher and appends it to
 // list, unless it has no effect.
-func (c *chainCompiler) innerFilter(list []filter.HTTP, name string, packed *anypb.Any, h *program.HTTP) ([]filter.HTTP, error) {
+func (c *chainCompiler) innerFilter(list []filter.HTTP, name string, packed *anypb.Any, h *compiled.HTTP) ([]filter.HTTP, error) {
 	e, f, err := c.httpFilter(name, packed, h)
 	switch e.Message.(type) {
 	case *routerv3.Router, *matchingv3.ExtensionWithMatcher:

@@ -13,8 +13,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
@@ -40,7 +40,7 @@ type Case struct {
 	Host    *cluster.Host
 	// Tunnel is where the client wanted to go, and Dispatch what looked for a service there.
 	Tunnel   netip.AddrPort
-	Dispatch *program.Dispatch
+	Dispatch *compiled.Dispatch
 }
 
 // Failure finds out the rest.
@@ -111,7 +111,7 @@ func (c *Case) service(f *failures.Failure) {
 	}
 	for _, port := range slices.Sorted(maps.Keys(at.Ports)) {
 		f.Has = append(f.Has, strconv.Itoa(int(port)))
-		if chain := at.Ports[port].ForProtocol(program.HTTP11); chain != nil && f.Service.Host == "" {
+		if chain := at.Ports[port].ForProtocol(compiled.HTTP11); chain != nil && f.Service.Host == "" {
 			f.Service.Host = parseCluster(chain.Name).host
 			nameService(&f.Service)
 		}

@@ -8,19 +8,19 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
 // The record lists the earlier attempts that have had a connection, each once.
 func TestEarlierConnections(t *testing.T) {
-	a := &attempt{env: &Env{Peer: func(*program.Endpoint, *hbone.Told) *telemetry.Peer { return nil }}}
-	a.recordEndpoint(&program.Endpoint{Display: "first"})
+	a := &attempt{env: &Env{Peer: func(*compiled.Endpoint, *hbone.Told) *telemetry.Peer { return nil }}}
+	a.recordEndpoint(&compiled.Endpoint{Display: "first"})
 	a.rec.Link = &telemetry.Link{ID: 12}
-	a.recordEndpoint(&program.Endpoint{Display: "unreachable"})
-	a.recordEndpoint(&program.Endpoint{Display: "last"})
+	a.recordEndpoint(&compiled.Endpoint{Display: "unreachable"})
+	a.recordEndpoint(&compiled.Endpoint{Display: "last"})
 	if r := &a.rec; r.EarlierHosts != "first," || r.EarlierLinks != "12," || r.UpstreamHost != "last" || r.Link != nil {
 		t.Errorf("hosts %q, connections %q, then %s on %v", r.EarlierHosts, r.EarlierLinks, r.UpstreamHost, r.Link)
 	}

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // What Envoy 1.40 says of a client at 7.7.7.7 under the same configuration.
@@ -44,7 +44,7 @@ func TestFindClient(t *testing.T) {
 		{true, 2, "1.1.1.1, 10.0.0.2", "1.1.1.1:0"},
 	} {
 		for _, skip := range []bool{false, true} {
-			e := asked(&program.HTTP{UseRemoteAddress: c.useRemote, XFFTrustedHops: c.hops, SkipXFFAppend: skip}, peer, c.forwarded)
+			e := asked(&compiled.HTTP{UseRemoteAddress: c.useRemote, XFFTrustedHops: c.hops, SkipXFFAppend: skip}, peer, c.forwarded)
 			e.req.Fields.Append("x-envoy-external-address", "8.8.8.8")
 			e.findClient()
 			if got := e.rec.DownstreamRemote.String(); got != c.client {
@@ -71,8 +71,8 @@ func TestFindClient(t *testing.T) {
 func TestTrustedGateways(t *testing.T) {
 	const gateway = "spiffe://cluster.local/ns/ingress/sa/gateway"
 	for principal, client := range map[string]string{gateway: "1.1.1.1:0", "spiffe://cluster.local/ns/shop/sa/web": "7.7.7.7:1234", "": "7.7.7.7:1234"} {
-		e := asked(&program.HTTP{}, "7.7.7.7:1234", "1.1.1.1")
-		e.env.Gateways, e.rec.PeerPrincipal = program.Identities{"cluster.local/ns/ingress/*"}, principal
+		e := asked(&compiled.HTTP{}, "7.7.7.7:1234", "1.1.1.1")
+		e.env.Gateways, e.rec.PeerPrincipal = compiled.Identities{"cluster.local/ns/ingress/*"}, principal
 		e.req.Fields.Append("x-envoy-external-address", "1.1.1.1")
 		e.findClient()
 		believed := principal == gateway
@@ -87,14 +87,14 @@ func TestTrustedGateways(t *testing.T) {
 
 // A tunnel is its peer's, whatever a header says: ipBlocks of what is inside go by this address.
 func TestConnectHasNoOtherClient(t *testing.T) {
-	e := asked(&program.HTTP{}, "7.7.7.7:1234", "1.1.1.1")
+	e := asked(&compiled.HTTP{}, "7.7.7.7:1234", "1.1.1.1")
 	e.req.Method = "CONNECT"
 	if e.findClient(); e.rec.DownstreamRemote != e.x.Conn.Remote {
 		t.Errorf("the client is %v", e.rec.DownstreamRemote)
 	}
 }
 
-func asked(h *program.HTTP, peer, forwarded string) *exchange {
+func asked(h *compiled.HTTP, peer, forwarded string) *exchange {
 	e := &exchange{http: h}
 	e.env = &Env{}
 	e.x.Conn = &filter.Conn{Remote: netip.MustParseAddrPort(peer)}

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // detectClient runs the connection manager's address detectors and returns the
@@ -31,7 +31,7 @@ func (e *exchange) detectClient() (client netip.Addr, rejectStatus int) {
 }
 
 // detect returns the client's address according to d, or false if there is none.
-func detect(d *program.AddressDetector, fields *header.Fields, peer netip.Addr) (netip.Addr, bool) {
+func detect(d *compiled.AddressDetector, fields *header.Fields, peer netip.Addr) (netip.Addr, bool) {
 	switch {
 	case d.Header != "":
 		value, _ := fields.Get(d.Header)

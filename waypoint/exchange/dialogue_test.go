@@ -20,13 +20,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/memory"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
@@ -88,7 +88,7 @@ type dialogue struct {
 	env     *Env
 	began   time.Time
 	over    chan struct{}
-	inForce atomic.Pointer[program.Chain]
+	inForce atomic.Pointer[compiled.Chain]
 	info    filter.Conn
 	outer   *h2.Conn     // the proxy's side of the connection that has the client's tunnel
 	down    message.Conn // the client's side of that tunnel
@@ -107,23 +107,23 @@ type dialogue struct {
 	admitted *Admission // of a tunnel
 }
 
-func (d *dialogue) Now() *program.Chain { return d.inForce.Load() }
+func (d *dialogue) Now() *compiled.Chain { return d.inForce.Load() }
 
-func (d *dialogue) Current() (*program.Chain, recheck.Result) { return d.Now(), recheck.Result{} }
+func (d *dialogue) Current() (*compiled.Chain, recheck.Result) { return d.Now(), recheck.Result{} }
 
 var quiet = slog.New(slog.DiscardHandler)
 
 // throughTunnel gives an endpoint the hops of a pod in the mesh.
-func throughTunnel(e *program.Endpoint) *program.Endpoint {
-	e.Hops = []program.Hop{{Dial: "node"}, {Connect: &program.Connect{Authority: e.Address.String(), Told: true}}}
+func throughTunnel(e *compiled.Endpoint) *compiled.Endpoint {
+	e.Hops = []compiled.Hop{{Dial: "node"}, {Connect: &compiled.Connect{Authority: e.Address.String(), Told: true}}}
 	return e
 }
 
 func (d *dialogue) pushClusters() {
-	copies := &program.Cluster{Name: "m", Limits: d.cluster.Limits, Protocol: d.cluster.Protocol, Endpoints: []*program.Endpoint{
-		throughTunnel(&program.Endpoint{Key: "m", Display: "m", Address: netip.MustParseAddrPort(copiesGoTo), Weight: 1}),
+	copies := &compiled.Cluster{Name: "m", Limits: d.cluster.Limits, Protocol: d.cluster.Protocol, Endpoints: []*compiled.Endpoint{
+		throughTunnel(&compiled.Endpoint{Key: "m", Display: "m", Address: netip.MustParseAddrPort(copiesGoTo), Weight: 1}),
 	}}
-	d.env.Clusters.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": d.cluster, "m": copies}})
+	d.env.Clusters.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": d.cluster, "m": copies}})
 }
 
 // open starts the proxy and connects the client.
@@ -140,11 +140,11 @@ func (d *dialogue) open() {
 		d.budget = h2.NewBudget(1 << 30)
 	}
 	d.env = &Env{
-		Clusters: cluster.NewManager(cluster.Options{Dialer: d, Logger: quiet, ClientTLS: func(*program.ClientTLS, identity.ConnectionOptions) (*tls.Config, error) {
+		Clusters: cluster.NewManager(cluster.Options{Dialer: d, Logger: quiet, ClientTLS: func(*compiled.ClientTLS, identity.ConnectionOptions) (*tls.Config, error) {
 			return nil, errors.New("no certificate")
 		}}),
 		Logger: quiet, Budget: d.budget, RequestID: func() string { return "new" }, Enter: d.enter,
-		Peer: func(e *program.Endpoint, told *hbone.Told) *telemetry.Peer {
+		Peer: func(e *compiled.Endpoint, told *hbone.Told) *telemetry.Peer {
 			if told != nil {
 				return &telemetry.Peer{Name: told.Baggage}
 			}
@@ -215,7 +215,7 @@ func (d *dialogue) serve(s *h2.Stream) {
 }
 
 // enter is an internal listener. That called "echo" has a service, which says what it hears.
-func (d *dialogue) enter(x *filter.Exchange, a *Admission, to *program.Dispatch) Inside {
+func (d *dialogue) enter(x *filter.Exchange, a *Admission, to *compiled.Dispatch) Inside {
 	if to.Name != "echo" {
 		return nil
 	}
@@ -276,7 +276,7 @@ func (d *dialogue) accept(s *h2.Stream) {
 	d.opened[who]++
 	name := fmt.Sprint(who, " ", d.opened[who])
 	d.mu.Unlock()
-	if tunnel := s.Tunnel(); d.env.Clusters.Get("m").Config().Protocol == program.UpstreamHTTP2 {
+	if tunnel := s.Tunnel(); d.env.Clusters.Get("m").Config().Protocol == compiled.UpstreamHTTP2 {
 		_ = h2.NewServer(tunnel, h2.Options{Logger: quiet}, func(s *h2.Stream) {
 			d.join(name, tunnel, s).hearHTTP2()
 			<-d.over
@@ -342,11 +342,11 @@ func (d *dialogue) push(what string) {
 	case "nothing":
 		d.inForce.Store(nil)
 	case "tcp":
-		d.inForce.Store(&program.Chain{TCP: &program.TCP{}})
+		d.inForce.Store(&compiled.Chain{TCP: &compiled.TCP{}})
 	case "tls":
 		c, e := *d.cluster, *d.cluster.Endpoints[0]
-		e.Hops = append(slices.Clone(e.Hops), program.Hop{TLS: &program.ClientTLS{Key: "tls"}})
-		c.Endpoints, d.cluster = []*program.Endpoint{&e}, &c
+		e.Hops = append(slices.Clone(e.Hops), compiled.Hop{TLS: &compiled.ClientTLS{Key: "tls"}})
+		c.Endpoints, d.cluster = []*compiled.Endpoint{&e}, &c
 		d.pushClusters()
 	default:
 		next := *d.http
@@ -356,7 +356,7 @@ func (d *dialogue) push(what string) {
 				addFilter(&next, name)
 			}
 		}
-		d.inForce.Store(&program.Chain{Name: "new", HTTP: &next})
+		d.inForce.Store(&compiled.Chain{Name: "new", HTTP: &next})
 	}
 }
 

@@ -9,13 +9,13 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/memory"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
@@ -23,14 +23,14 @@ import (
 type Env struct {
 	Clusters *cluster.Manager
 	// Peer finds the workload of an endpoint, nil if none is known. told is what its proxy says, if it was asked.
-	Peer func(ep *program.Endpoint, told *hbone.Told) *telemetry.Peer
+	Peer func(ep *compiled.Endpoint, told *hbone.Told) *telemetry.Peer
 	// RequestID makes a request id (a UUID).
 	RequestID func() string
 	// Gateways are the identities of those whose x-forwarded-for is believed; nil: everybody's.
-	Gateways program.Identities
+	Gateways compiled.Identities
 	// Enter makes the inside of a CONNECT that was routed to an internal listener, before the CONNECT is answered; nil: it would
 	// lead nowhere. The Inside keeps nothing of x; it may keep a.
-	Enter func(x *filter.Exchange, a *Admission, to *program.Dispatch) Inside
+	Enter func(x *filter.Exchange, a *Admission, to *compiled.Dispatch) Inside
 	// Draining: answers to HTTP/1.1 requests say Connection: close, and an HTTP/2 connection gets GOAWAY with its next request.
 	Draining atomic.Bool
 	// DrainTime is how long a request may continue after a push has changed one of

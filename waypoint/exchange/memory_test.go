@@ -7,16 +7,16 @@ import (
 
 	"google.golang.org/protobuf/types/known/structpb"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // What one request has left must not be there for the next one that uses its memory: its claims are another client's.
 func TestMemoryForgetsItsRequest(t *testing.T) {
 	env := &Env{}
 	e := env.exchanges.get()
-	e.env, e.down, e.chain = env, idleStream{}, &program.Chain{}
+	e.env, e.down, e.chain = env, idleStream{}, &compiled.Chain{}
 	e.x.Metadata.Set("envoy.filters.http.jwt_authn", "sub", structpb.NewStringValue("somebody"))
 	e.x.State.Set(filter.PeerPrincipalKey, "spiffe://somebody", filter.NotShared)
 	e.req.Fields.AppendID(header.Authorization, "Bearer somebody")

@@ -4,9 +4,9 @@ import (
 	"net/http"
 	"sync/atomic"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
@@ -32,7 +32,7 @@ type recheckState struct {
 
 	// The following fields are guarded by deadlines.mu.
 
-	checked *program.Chain // the chain that result applies to
+	checked *compiled.Chain // the chain that result applies to
 	result  recheck.Result
 	denial  *filter.Denial // the latest denial, for the response and the log
 	drain   recheck.Timer
@@ -65,7 +65,7 @@ func (e *exchange) pin() (generation uint64, chains Chains) {
 
 // recheckBeforeAttempt applies a push that happened while the request had no
 // upstream stream. It returns the ending of a request that must not be sent.
-func (e *exchange) recheckBeforeAttempt(chain *program.Chain, tunnel recheck.Result) *ending {
+func (e *exchange) recheckBeforeAttempt(chain *compiled.Chain, tunnel recheck.Result) *ending {
 	generation, _ := e.pin()
 	e.recheck(generation, chain, tunnel, e.wasSent())
 	return e.timedOut()
@@ -77,7 +77,7 @@ func (e *exchange) wasSent() bool { return e.rec.UpstreamWireBytesSent > 0 }
 // recheck applies chain to the request with the given generation. tunnel is the
 // result for the tunnel that carries the request, and sent says whether the
 // upstream may have received the request.
-func (e *exchange) recheck(generation uint64, chain *program.Chain, tunnel recheck.Result, sent bool) {
+func (e *exchange) recheck(generation uint64, chain *compiled.Chain, tunnel recheck.Result, sent bool) {
 	d := &e.deadlines
 	d.mu.Lock()
 	if d.up == nil || d.generation != generation {
@@ -106,7 +106,7 @@ func (e *exchange) recheck(generation uint64, chain *program.Chain, tunnel reche
 }
 
 // resultLocked compares chain with the one that admitted the request.
-func (e *exchange) resultLocked(chain *program.Chain) recheck.Result {
+func (e *exchange) resultLocked(chain *compiled.Chain) recheck.Result {
 	if chain == nil || chain.HTTP == nil || chain.Refused != nil {
 		return recheck.Result{Action: recheck.Drain}
 	}
@@ -175,6 +175,6 @@ func (e *exchange) admission() *Admission {
 
 // Recheck compares the HTTP filters of h with those that admitted the CONNECT
 // request.
-func (a *Admission) Recheck(h *program.HTTP) recheck.Result {
+func (a *Admission) Recheck(h *compiled.HTTP) recheck.Result {
 	return recheck.Request(a.plan, h.Plan, a.snapshots, recheck.Fixed{Conn: a.Conn})
 }

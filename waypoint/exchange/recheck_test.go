@@ -8,17 +8,17 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
 // addFilter appends the test filter that spec describes to h and to its plan.
 // "policy NAME:VALUE" denies requests with that header, "limits" and "sleeps" are
 // passive, and all other filters are guards.
-func addFilter(h *program.HTTP, spec string) {
+func addFilter(h *compiled.HTTP, spec string) {
 	if h.Plan == nil {
 		h.Plan = new(recheck.Plan)
 	}
@@ -27,7 +27,7 @@ func addFilter(h *program.HTTP, spec string) {
 	switch name, value, _ := strings.Cut(spec, " "); name {
 	case "policy":
 		h.Plan.AddPolicy(key, headerPolicy(value))
-		h.Filters = append(h.Filters, program.NewFilter(headerPolicy(value)))
+		h.Filters = append(h.Filters, compiled.NewFilter(headerPolicy(value)))
 	case "limits", "sleeps":
 		h.Filters = append(h.Filters, filterNamed(spec))
 	default:

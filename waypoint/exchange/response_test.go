@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
@@ -86,7 +86,7 @@ func TestTheLastByteHasItsOwnTime(t *testing.T) {
 			late   bool
 		}{{[]string{"whole"}, false}, {[]string{"first", "last"}, true}, {[]string{"first", "second", "last"}, true}} {
 			const each = 30 * time.Millisecond
-			e := &exchange{http: &program.HTTP{}, down: &slowly{each: each}}
+			e := &exchange{http: &compiled.HTTP{}, down: &slowly{each: each}}
 			e.start = time.Now()
 			e.copyResponse(&answering{pieces: c.pieces})
 			last, ok := e.rec.Timing.UpstreamLastRx.SinceStart().Get()
@@ -120,7 +120,7 @@ func (s *socketed) Read(p []byte) (int, error) {
 // Each read of a socket is a system call, so a long answer is not read through the small buffer in which a quiet one is waited for.
 func TestLongAnswerFromASocket(t *testing.T) {
 	const size = 1 << 20
-	e, up := &exchange{http: &program.HTTP{}, down: &slowly{}}, &socketed{left: size}
+	e, up := &exchange{http: &compiled.HTTP{}, down: &slowly{}}, &socketed{left: size}
 	e.copyResponse(up)
 	if !e.ended || e.rec.BytesSent != size || up.reads > size/copySize+1 {
 		t.Errorf("%d bytes in %d reads; ended: %t", e.rec.BytesSent, up.reads, e.ended)

@@ -28,11 +28,11 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 
@@ -148,12 +148,12 @@ func (w *world) configure(word, rest string) bool {
 	return true
 }
 
-func filterNamed(words string) program.Filter {
+func filterNamed(words string) compiled.Filter {
 	if f := filters[words]; f != nil {
-		return program.NewFilter(f)
+		return compiled.NewFilter(f)
 	}
 	name, value, _ := strings.Cut(words, " ")
-	return program.NewFilter(filtersWith[name](value))
+	return compiled.NewFilter(filtersWith[name](value))
 }
 
 // compile makes the route that configure was told of.
@@ -162,15 +162,15 @@ func (w *world) compile() { w.begin(cmp.Or(w.whole, `"route":{"cluster":"c"`+w.a
 // world is what is around a connection: its chain, an endpoint and a log.
 type world struct {
 	t       *testing.T
-	http    *program.HTTP
-	cluster *program.Cluster
+	http    *compiled.HTTP
+	cluster *compiled.Cluster
 	shows   []string // headers of answers
 	budget  *h2.Budget
-	chain   program.Chain // of http
-	http2   bool          // is what the client speaks
-	port    bool          // it speaks to the HBONE port, and not in a tunnel
-	crowded bool          // there is no memory for another request
-	tls     bool          // its connection is TLS itself
+	chain   compiled.Chain // of http
+	http2   bool           // is what the client speaks
+	port    bool           // it speaks to the HBONE port, and not in a tunnel
+	crowded bool           // there is no memory for another request
+	tls     bool           // its connection is TLS itself
 
 	action, whole, host string // of the route, in JSON
 
@@ -184,13 +184,13 @@ type world struct {
 
 func newWorld(t *testing.T) *world {
 	w := &world{t: t}
-	w.cluster = &program.Cluster{Name: "c",
-		Limits: program.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
-		Endpoints: []*program.Endpoint{{
-			Key: "e", Display: "e", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1, Hops: []program.Hop{{Dial: "10.0.0.1:80"}},
+	w.cluster = &compiled.Cluster{Name: "c",
+		Limits: compiled.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
+		Endpoints: []*compiled.Endpoint{{
+			Key: "e", Display: "e", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1, Hops: []compiled.Hop{{Dial: "10.0.0.1:80"}},
 		}},
 	}
-	w.http = &program.HTTP{MaxRequestHeaders: 100, MaxRequestHeaderBytes: 60 << 10, ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH, SuppressEnvoyHeaders: true,
+	w.http = &compiled.HTTP{MaxRequestHeaders: 100, MaxRequestHeaderBytes: 60 << 10, ServerHeader: hcmv3.HttpConnectionManager_PASS_THROUGH, SuppressEnvoyHeaders: true,
 		Logs: []filter.AccessLog{w}}
 	w.chain.HTTP = w.http
 	return w
@@ -215,9 +215,9 @@ func (w *world) begin(action, host string) {
 	}
 }
 
-func (w *world) Now() *program.Chain { return &w.chain }
+func (w *world) Now() *compiled.Chain { return &w.chain }
 
-func (w *world) Current() (*program.Chain, recheck.Result) { return &w.chain, recheck.Result{} }
+func (w *world) Current() (*compiled.Chain, recheck.Result) { return &w.chain, recheck.Result{} }
 
 func (w *world) Log(r *telemetry.Record) {
 	w.mu.Lock()
@@ -346,11 +346,11 @@ func (w *world) converse(requests []string) string {
 func (w *world) talk(do func(client net.Conn)) {
 	logger := slog.New(slog.DiscardHandler)
 	m := cluster.NewManager(cluster.Options{Dialer: w, Logger: logger})
-	copies := &program.Cluster{Name: "m", Limits: w.cluster.Limits, Endpoints: []*program.Endpoint{{
-		Key: "m", Display: "m", Address: netip.MustParseAddrPort(copiesGoTo), Weight: 1, Hops: []program.Hop{{Dial: copiesGoTo}},
+	copies := &compiled.Cluster{Name: "m", Limits: w.cluster.Limits, Endpoints: []*compiled.Endpoint{{
+		Key: "m", Display: "m", Address: netip.MustParseAddrPort(copiesGoTo), Weight: 1, Hops: []compiled.Hop{{Dial: copiesGoTo}},
 	}}}
-	m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": w.cluster, "m": copies}})
-	env := &Env{Clusters: m, Logger: logger, Budget: w.budget, Peer: func(*program.Endpoint, *hbone.Told) *telemetry.Peer { return nil }}
+	m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": w.cluster, "m": copies}})
+	env := &Env{Clusters: m, Logger: logger, Budget: w.budget, Peer: func(*compiled.Endpoint, *hbone.Told) *telemetry.Peer { return nil }}
 	client, server := net.Pipe()
 	served := make(chan struct{})
 	go func() {

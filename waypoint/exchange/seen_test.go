@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // logs is a log that looks at records.
@@ -41,7 +41,7 @@ func TestWhatLogsSee(t *testing.T) {
 		w.begin(`"metadata":{"filter_metadata":{"mine":{"from":"route"}}},"route":{"cluster":"c"}`, `,"metadata":{"filter_metadata":{"mine":{"from":"host"}}}`)
 		w.cluster.Metadata = metadataOf(t, "cluster")
 		w.cluster.Endpoints[0].Metadata = metadataOf(t, "endpoint")
-		w.http.Filters = []program.Filter{program.NewFilter(does(func(x *filter.Exchange) filter.Action {
+		w.http.Filters = []compiled.Filter{compiled.NewFilter(does(func(x *filter.Exchange) filter.Action {
 			x.Metadata.SetString("mine", "from", "filter")
 			x.State.Set("who", "me", filter.NotShared)
 			return filter.Continue

@@ -9,9 +9,9 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/localreply"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
@@ -76,36 +76,36 @@ var settings = map[string]func(w *world, value string){
 	"chain over-tls":              func(w *world, _ string) { w.tls = true },
 	"chain refused":               func(w *world, v string) { w.chain.Refused = errors.New(v) },
 	"chain extends-connect":       func(w *world, _ string) { w.http.HTTP2.AllowConnect = true },
-	"cluster speaks":              func(w *world, _ string) { w.cluster.Protocol = program.UpstreamHTTP2 },
+	"cluster speaks":              func(w *world, _ string) { w.cluster.Protocol = compiled.UpstreamHTTP2 },
 	"cluster queue": func(w *world, v string) { // for its one connection
 		n, _ := strconv.Atoi(v)
 		w.cluster.Limits.MaxConnections, w.cluster.Limits.MaxPending = 1, uint32(n)
 	},
 	"cluster spare": func(w *world, _ string) { // a second endpoint, of the next priority
-		w.cluster.Endpoints = append(w.cluster.Endpoints, &program.Endpoint{
+		w.cluster.Endpoints = append(w.cluster.Endpoints, &compiled.Endpoint{
 			Key: "spare", Display: "spare", Address: netip.MustParseAddrPort("10.0.0.3:80"), Weight: 1, Priority: 1,
 		})
 	},
 	"cluster second": func(w *world, _ string) { // an endpoint of the same priority, which gets each tenth request
-		w.cluster.LB.Policy, w.cluster.Endpoints[0].Weight = program.RoundRobin, 9
-		w.cluster.Endpoints = append(w.cluster.Endpoints, &program.Endpoint{Key: "spare", Display: "spare", Address: netip.MustParseAddrPort("10.0.0.3:80"), Weight: 1})
+		w.cluster.LB.Policy, w.cluster.Endpoints[0].Weight = compiled.RoundRobin, 9
+		w.cluster.Endpoints = append(w.cluster.Endpoints, &compiled.Endpoint{Key: "spare", Display: "spare", Address: netip.MustParseAddrPort("10.0.0.3:80"), Weight: 1})
 	},
 	"cluster inside": func(w *world, v string) { // an internal listener
-		w.cluster.Internal = &program.Dispatch{Name: v}
+		w.cluster.Internal = &compiled.Dispatch{Name: v}
 		if v == "refused" {
 			w.cluster.Internal.Refused = errors.New("a matcher that is not known")
 		}
 	},
 	"cluster by-name": func(w *world, v string) { // of which so many are remembered
 		n, _ := strconv.Atoi(v)
-		w.cluster.Endpoints, w.cluster.Dynamic = nil, &program.Dynamic{Under: "*.example", MaxNames: n}
+		w.cluster.Endpoints, w.cluster.Dynamic = nil, &compiled.Dynamic{Under: "*.example", MaxNames: n}
 	},
 	"cluster ejects-unreachable": func(w *world, _ string) { // after two failures to connect, one after the other
-		w.cluster.Outlier = &program.OutlierDetection{SplitLocalOrigin: true, ConsecutiveLocalOriginFailure: 2, EnforceLocalOrigin: 100,
+		w.cluster.Outlier = &compiled.OutlierDetection{SplitLocalOrigin: true, ConsecutiveLocalOriginFailure: 2, EnforceLocalOrigin: 100,
 			Interval: time.Minute, BaseEjectionTime: time.Minute, MaxEjectionPercent: 100}
 	},
 	"cluster ejects": func(w *world, _ string) { // after one failure
-		w.cluster.Outlier = &program.OutlierDetection{Consecutive5xx: 1, EnforceConsecutive5xx: 100, Interval: time.Minute, BaseEjectionTime: time.Minute, MaxEjectionPercent: 100}
+		w.cluster.Outlier = &compiled.OutlierDetection{Consecutive5xx: 1, EnforceConsecutive5xx: 100, Interval: time.Minute, BaseEjectionTime: time.Minute, MaxEjectionPercent: 100}
 	},
 }
 

@@ -20,10 +20,10 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/tracing"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // zipkin returns a tracer, and what ends it and tells the names of the spans that its collector has got.
@@ -97,7 +97,7 @@ func TestTraces(t *testing.T) {
 			w.http.Tracer, w.shows, w.todo = tracer, []string{"x-envoy-decorator-operation"}, []string{"sees x-request-id x-b3-sampled"}
 			var question message.Head
 			var e *exchange
-			w.http.Filters = []program.Filter{program.NewFilter(does(func(x *filter.Exchange) filter.Action { x.Trace(&question); return filter.Continue }))}
+			w.http.Filters = []compiled.Filter{compiled.NewFilter(does(func(x *filter.Exchange) filter.Action { x.Trace(&question); return filter.Continue }))}
 			w.http.Logs = []filter.AccessLog{logs(func(r *telemetry.Record) {
 				e = (*exchange)(r.Metadata.(*metadata))
 				if r.TraceID != "000000000000000a" || r.SpanID != "000000000000000b" || r.RequestID != marked || r.Sampled != (c.span != "") || (r.Wanted == telemetry.WantPolicyTime) != r.Sampled {

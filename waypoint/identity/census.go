@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/fields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
 // fieldErrorf says that a TLS context or secret is refused because of one field. path leads there from the compiled message.
@@ -33,10 +33,10 @@ func refusedIn(m protoreflect.Message, prefix string) (errs []error) {
 		errs = append(errs, fieldErrorf(prefix+"(unknown fields)", "the resource sets fields that this gowaypoint version does not know"))
 	}
 	for fd, v := range m.Range {
-		switch path, rule := prefix+string(fd.Name()), fields.Load().Of(fd); {
-		case rule.Class == fields.Refused:
+		switch path, rule := prefix+string(fd.Name()), xdsfields.Load().Of(fd); {
+		case rule.Class == xdsfields.Refused:
 			errs = append(errs, fieldErrorf(path, "%s", rule.Why))
-		case rule.Class != fields.Honoured || fd.Message() == nil || !strings.HasPrefix(string(fd.Message().FullName()), ofTLS):
+		case rule.Class != xdsfields.Honoured || fd.Message() == nil || !strings.HasPrefix(string(fd.Message().FullName()), ofTLS):
 		case fd.IsList():
 			for i := range v.List().Len() {
 				errs = append(errs, refusedIn(v.List().Get(i).Message(), fmt.Sprintf("%s[%d].", path, i))...)

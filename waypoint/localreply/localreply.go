@@ -16,7 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/accesslog"
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
-	"github.com/gowaypoint/gowaypoint/waypoint/filter/consult"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
@@ -62,7 +62,7 @@ func Compile(c *hcmv3.LocalReplyConfig, o route.Options) (*Pages, []string, erro
 			return nil, nil, fmt.Errorf("%s.filter: %w", here, err)
 		}
 		if m.GetBody() != nil {
-			text, err := consult.Inline(m.GetBody())
+			text, err := callout.Inline(m.GetBody())
 			if err != nil {
 				return nil, nil, fmt.Errorf("%s.body: %w", here, err)
 			}

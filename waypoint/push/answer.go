@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
-	"github.com/gowaypoint/gowaypoint/waypoint/fields"
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -84,7 +84,7 @@ func (u *Updater) Problems() (all []problems.Problem) {
 		}
 	}
 	for _, e := range report.Entries {
-		if e.Class == fields.Reported { // of what is refused, the part that has it says so
+		if e.Class == xdsfields.Reported { // of what is refused, the part that has it says so
 			inexact(fmt.Sprintf("field %s: %s", e.Path, e.Why), e.Resource)
 		}
 	}

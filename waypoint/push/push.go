@@ -23,11 +23,11 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/memory"
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
@@ -37,11 +37,11 @@ import (
 type Options struct {
 	Compiler config.Options
 	Secrets  *identity.Store
-	InForce  *atomic.Pointer[program.Program]
+	InForce  *atomic.Pointer[compiled.Program]
 	// Workloads takes what istiod says of workloads.
 	Workloads func(*xdsclient.Update) []xdsclient.Rejection
 	// TakeForce puts a Program in force, of which the named clusters may differ from those before. The error says which port could not be opened.
-	TakeForce func(p *program.Program, clusters iter.Seq[string]) error
+	TakeForce func(p *compiled.Program, clusters iter.Seq[string]) error
 	GC        *memory.GC
 	Bell      problems.Bell // rung when [Updater.Problems] may have more to say
 	Log       *slog.Logger
@@ -67,7 +67,7 @@ type Updater struct {
 	mu      sync.Mutex
 	res     config.Resources
 	changes config.Changes // since the last compile
-	latest  *program.Program
+	latest  *compiled.Program
 	fresh   map[string]bool // clusters that were touched by the compilations that Run has not seen yet
 	recheck atomic.Bool     // a secret has come or gone
 
@@ -191,7 +191,7 @@ func (u *Updater) Run(ctx context.Context) error {
 }
 
 // next returns the newest Program, and notes which clusters may differ from those in force.
-func (u *Updater) next() *program.Program {
+func (u *Updater) next() *compiled.Program {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	p := u.compile()
@@ -213,7 +213,7 @@ func (u *Updater) nextTimeout() <-chan time.Time {
 
 // compile compiles what has changed, and asks istiod for what it names. The caller holds the lock: a push of one endpoint takes
 // milliseconds, and the answer to the next one is not late for it.
-func (u *Updater) compile() *program.Program {
+func (u *Updater) compile() *compiled.Program {
 	changes := u.changes
 	if !u.recheck.Swap(false) && changes.Len() == 0 && u.latest != nil {
 		return u.latest
@@ -266,7 +266,7 @@ func (u *Updater) setNames(typeURL string, names []string) {
 
 // isComplete reports whether p can be the first Program. Like Envoy, the proxy
 // waits indefinitely for its first listeners, clusters and endpoints.
-func (u *Updater) isComplete(p *program.Program) bool {
+func (u *Updater) isComplete(p *compiled.Program) bool {
 	hasClusters := len(p.Clusters) > 0 || u.XDS.Stats(xdsclient.TypeCluster).Accepted > 0
 	if len(p.Listeners) == 0 || !hasClusters || len(p.Warming) > 0 {
 		return false
@@ -279,7 +279,7 @@ func (u *Updater) isComplete(p *program.Program) bool {
 	return true
 }
 
-func (u *Updater) swap(p *program.Program) {
+func (u *Updater) swap(p *compiled.Program) {
 	err := u.TakeForce(p, maps.Keys(u.touched))
 	u.touched = map[string]bool{}
 	u.bindErr.Store(&err)

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -31,7 +31,7 @@ type withdrawal struct {
 }
 
 // withdrawn tells what istiod has taken away altogether.
-func withdrawn(inForce, next *program.Program) (config.Behind, bool) {
+func withdrawn(inForce, next *compiled.Program) (config.Behind, bool) {
 	all := func(what, url string) (config.Behind, bool) {
 		return config.Behind{Resource: "every " + what, Reason: "istiod removed every " + what, LastGood: true, TypeURL: url}, true
 	}
@@ -45,7 +45,7 @@ func withdrawn(inForce, next *program.Program) (config.Behind, bool) {
 }
 
 // hold returns for how long next has to wait, 0 if it may take force now. stream is the number of the present stream to istiod.
-func (w *withdrawal) hold(inForce, next *program.Program, stream uint64) time.Duration {
+func (w *withdrawal) hold(inForce, next *compiled.Program, stream uint64) time.Duration {
 	what, empty := withdrawn(inForce, next)
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -66,7 +66,7 @@ func (w *withdrawal) hold(inForce, next *program.Program, stream uint64) time.Du
 }
 
 // confirm notes an answer of istiod about a type, after which next is still what it wants. It tells whether that changes anything.
-func (w *withdrawal) confirm(typeURL string, inForce, next *program.Program, stream uint64) bool {
+func (w *withdrawal) confirm(typeURL string, inForce, next *compiled.Program, stream uint64) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.held.TypeURL != typeURL || w.held.Resource == "" || w.confirmed || stream == w.stream {

@@ -6,16 +6,16 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
 // An empty configuration takes force when it has lasted, or when istiod says the same on another stream. On the same one it says nothing new.
 func TestWithdrawalIsConfirmed(t *testing.T) {
-	full := &program.Program{Listeners: []*program.Listener{{}}, Clusters: map[string]*program.Cluster{"c": {}}}
-	noListener, noCluster := &program.Program{Clusters: full.Clusters}, &program.Program{Listeners: full.Listeners}
+	full := &compiled.Program{Listeners: []*compiled.Listener{{}}, Clusters: map[string]*compiled.Cluster{"c": {}}}
+	noListener, noCluster := &compiled.Program{Clusters: full.Clusters}, &compiled.Program{Listeners: full.Listeners}
 	for name, c := range map[string]struct {
-		next      *program.Program
+		next      *compiled.Program
 		happens   func(w *withdrawal)
 		takesPart bool // next is in force afterwards
 	}{

@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
-	"github.com/gowaypoint/gowaypoint/waypoint/fields"
-	"github.com/gowaypoint/gowaypoint/waypoint/setting"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
@@ -207,7 +207,7 @@ func (c *compiler) route(r *routev3.Route, path string, v *routev3.VirtualHost, 
 	out := &Route{
 		Name: r.GetName(), Metadata: r.GetMetadata(), Host: host,
 		Operation:          r.GetDecorator().GetOperation(),
-		PropagateOperation: r.GetDecorator() != nil && setting.Or(r.GetDecorator().GetPropagate(), true),
+		PropagateOperation: r.GetDecorator() != nil && xdsvalue.Or(r.GetDecorator().GetPropagate(), true),
 	}
 	c.audit(r.ProtoReflect(), path)
 	if err := c.match(&out.Match, r.GetMatch(), path+".match"); err != nil {
@@ -240,14 +240,14 @@ func (c *compiler) fraction(f *corev3.RuntimeFractionalPercent, path string) *Fr
 	if key := f.GetRuntimeKey(); key != "" {
 		c.note(path+".runtime_key", fmt.Sprintf("Envoy runtime keys are not supported; using the default value of %q", key))
 	}
-	n, of := setting.Fraction(f.GetDefaultValue())
+	n, of := xdsvalue.Fraction(f.GetDefaultValue())
 	return &Fraction{n, of}
 }
 
 // audit notes the fields that are set and not honoured, by path, in the message and in those of this API that it holds, down to virtual
 // hosts and routes, which have an audit of their own. It refuses for those that may not be passed over.
 func (c *compiler) audit(m protoreflect.Message, path string) {
-	all, table := m.Descriptor().Fields(), fields.Load()
+	all, table := m.Descriptor().Fields(), xdsfields.Load()
 	for i := range all.Len() {
 		f := all.Get(i)
 		if !m.Has(f) {
@@ -255,12 +255,12 @@ func (c *compiler) audit(m protoreflect.Message, path string) {
 		}
 		here, rule := join(path, string(f.Name())), table.Of(f)
 		switch {
-		case rule.Class == fields.Refused && rule.Elsewhere: // otherwise it refuses more than routes
+		case rule.Class == xdsfields.Refused && rule.Elsewhere: // otherwise it refuses more than routes
 			c.note(here, "is not supported; matching requests are rejected")
 			c.refuse(errors.New(here + " is not supported"))
-		case rule.Class == fields.Reported:
+		case rule.Class == xdsfields.Reported:
 			c.note(here, "is not supported and is ignored")
-		case rule.Class != fields.Honoured || rule.Whole, f.Name() == "virtual_hosts", f.Name() == "routes", f.IsMap(), !ofRoutes(f.Message()):
+		case rule.Class != xdsfields.Honoured || rule.Whole, f.Name() == "virtual_hosts", f.Name() == "routes", f.IsMap(), !ofRoutes(f.Message()):
 		case f.IsList():
 			list := m.Get(f).List()
 			for k := range list.Len() {

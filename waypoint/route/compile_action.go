@@ -14,7 +14,7 @@ import (
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
 	"google.golang.org/protobuf/types/known/durationpb"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/setting"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 )
 
 // defaultTimeout is Envoy's for a route without one. istiod always sends one, mostly 0s.
@@ -23,7 +23,7 @@ const defaultTimeout = 15 * time.Second
 // forward compiles a RouteAction.
 func (c *compiler) forward(a *routev3.RouteAction, path string, m *Match, v *routev3.VirtualHost) (f *Forward, err error) {
 	f = &Forward{
-		NotFoundStatus: 503, Timeout: setting.Duration(a.GetTimeout(), defaultTimeout),
+		NotFoundStatus: 503, Timeout: xdsvalue.Duration(a.GetTimeout(), defaultTimeout),
 		PrefixRewrite: a.GetPrefixRewrite(), match: m,
 		AppendXFH: a.GetAppendXForwardedHost(),
 	}
@@ -206,7 +206,7 @@ func (f *Forward) upgrades(list []*routev3.RouteAction_UpgradeConfig) error {
 		if f.Upgrades == nil {
 			f.Upgrades = map[string]bool{}
 		}
-		on := setting.Or(u.GetEnabled(), true)
+		on := xdsvalue.Or(u.GetEnabled(), true)
 		f.Upgrades[token] = on
 		if u.GetConnectConfig() != nil {
 			if token != "connect" {

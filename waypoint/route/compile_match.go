@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz"
-	"github.com/gowaypoint/gowaypoint/waypoint/setting"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 	matcherv3 "github.com/envoyproxy/go-control-plane/envoy/type/matcher/v3"
@@ -18,7 +18,7 @@ import (
 // before all requests that it could be meant for.
 func (c *compiler) match(out *Match, m *routev3.RouteMatch, path string) error {
 	*out = Match{
-		IgnoreCase: !setting.Or(m.GetCaseSensitive(), true),
+		IgnoreCase: !xdsvalue.Or(m.GetCaseSensitive(), true),
 		GRPC:       m.GetGrpc() != nil,
 		Presented:  optional(m.GetTlsContext().GetPresented()),
 		Validated:  optional(m.GetTlsContext().GetValidated()),

@@ -11,7 +11,7 @@ import (
 	previoushostsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/retry/host/previous_hosts/v3"
 	prioritiesv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/retry/priority/previous_priorities/v3"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/setting"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 )
 
 const (
@@ -26,7 +26,7 @@ func (c *compiler) retry(p *routev3.RetryPolicy, path string) (*Retry, error) {
 		return nil, nil
 	}
 	r := &Retry{
-		On: ParseRetryOn(p.GetRetryOn()), Max: setting.Or(p.GetNumRetries(), 1), HostAttempts: 1, // Envoy's defaults
+		On: ParseRetryOn(p.GetRetryOn()), Max: xdsvalue.Or(p.GetNumRetries(), 1), HostAttempts: 1, // Envoy's defaults
 		PerTryTimeout: p.GetPerTryTimeout().AsDuration(), PerTryIdleTimeout: p.GetPerTryIdleTimeout().AsDuration(),
 		BackoffBase: defaultBackoff,
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/format"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/setting"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 
 	xdscorev3 "github.com/cncf/xds/go/xds/core/v3"
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -119,7 +119,7 @@ func (c *compiler) limitAction(path string, a *routev3.RateLimit_Action) (limitA
 		return describeRemote, nil
 	case *routev3.RateLimit_Action_MaskedRemoteAddress_:
 		m := a.MaskedRemoteAddress
-		return describeMaskedRemote(int(setting.Or(m.GetV4PrefixMaskLen(), 32)), int(setting.Or(m.GetV6PrefixMaskLen(), 128))), nil
+		return describeMaskedRemote(int(xdsvalue.Or(m.GetV4PrefixMaskLen(), 32)), int(xdsvalue.Or(m.GetV6PrefixMaskLen(), 128))), nil
 	case *routev3.RateLimit_Action_GenericKey_:
 		e := DescriptorEntry{cmp.Or(a.GenericKey.GetDescriptorKey(), "generic_key"), a.GenericKey.GetDescriptorValue()}
 		return func(*filter.Exchange) (DescriptorEntry, bool) { return e, true }, nil
@@ -171,7 +171,7 @@ func metadataFinder(k *metadatav3.MetadataKey, ofRoute bool) func(x *filter.Exch
 
 // matchAction describes the requests for which all conditions hold, or with expect_match: false the others.
 func matchAction[C any](key, value string, expect *wrapperspb.BoolValue, conditions []C, holds func(*C, *message.Head) bool) limitAction {
-	e, expected := DescriptorEntry{key, value}, setting.Or(expect, true)
+	e, expected := DescriptorEntry{key, value}, xdsvalue.Or(expect, true)
 	return func(x *filter.Exchange) (DescriptorEntry, bool) {
 		for i := range conditions {
 			if !holds(&conditions[i], x.Request) {

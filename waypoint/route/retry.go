@@ -10,7 +10,7 @@ import (
 	routev3 "github.com/envoyproxy/go-control-plane/envoy/config/route/v3"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/setting"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
 )
 
 // defaultMaxResetDelay is Envoy's default for
@@ -70,7 +70,7 @@ func (c *compiler) retryByHeaders(r *Retry, p *routev3.RetryPolicy, path string)
 		}
 	}
 	if b := p.GetRateLimitedRetryBackOff(); b != nil {
-		r.MaxResetDelay = setting.Duration(b.GetMaxInterval(), defaultMaxResetDelay)
+		r.MaxResetDelay = xdsvalue.Duration(b.GetMaxInterval(), defaultMaxResetDelay)
 		for _, h := range b.GetResetHeaders() {
 			r.ResetHeaders = append(r.ResetHeaders, ResetHeader{
 				Name: strings.ToLower(h.GetName()), Timestamp: h.GetFormat() == routev3.RetryPolicy_UNIX_TIMESTAMP,

@@ -16,8 +16,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // service is a gRPC service that answers each call with the same message, save those that it refuses to look at.
@@ -91,15 +91,15 @@ func (s *service) talk(c net.Conn) {
 
 func clusters(t *testing.T, address string, o cluster.Options, more ...string) *cluster.Manager {
 	t.Helper()
-	var endpoints []*program.Endpoint
+	var endpoints []*compiled.Endpoint
 	for _, a := range append(more, address) {
-		endpoints = append(endpoints, &program.Endpoint{Key: a, Display: a, Address: netip.MustParseAddrPort(a), Weight: 1, Hops: []program.Hop{{Dial: a}}})
+		endpoints = append(endpoints, &compiled.Endpoint{Key: a, Display: a, Address: netip.MustParseAddrPort(a), Weight: 1, Hops: []compiled.Hop{{Dial: a}}})
 	}
 	m := cluster.NewManager(o)
 	t.Cleanup(m.Close)
 	const many = 1 << 30
-	m.Update(&program.Program{Clusters: map[string]*program.Cluster{"service": {
-		Name: "service", Protocol: program.UpstreamHTTP2, Limits: program.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
+	m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"service": {
+		Name: "service", Protocol: compiled.UpstreamHTTP2, Limits: compiled.CircuitBreakers{MaxConnections: many, MaxPending: many, MaxRequests: many, MaxRetries: many},
 		Endpoints: endpoints,
 	}}})
 	return m

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"net/http"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // Preface is how an HTTP/2 client with prior knowledge begins (RFC 9113, 3.4).
@@ -19,24 +19,24 @@ var errLongLine = errors.New("cannot detect the protocol: the first line looks l
 
 // Protocol reads until the protocol is clear: HTTP/2's preface, or a first line that ends in an HTTP version. Bytes that are no HTTP, and those of a
 // client that ended before the end of its line, are program.Unknown. An error is ErrLate, or says why the connection can't go on.
-func (o *Opening) Protocol() (program.Sniffed, error) {
+func (o *Opening) Protocol() (compiled.Sniffed, error) {
 	for {
 		if p, clear := classify(o.read); clear {
 			return p, nil
 		}
 		if len(o.read) >= maxLine {
-			return program.Unknown, errLongLine
+			return compiled.Unknown, errLongLine
 		}
 		if err := o.more(); err != nil {
 			if rest, _ := skipEmptyLines(o.read); bytes.IndexByte(rest, '\n') >= 0 {
 				// A whole line that is not clear yet: HTTP/2's preface, cut short. An HTTP server may take it for a request, so it does not
 				// get the TCP chain; our HTTP/2 server refuses it.
-				return program.H2C, nil
+				return compiled.H2C, nil
 			}
 			if errors.Is(err, ErrLate) || len(o.read) == 0 {
-				return program.Unknown, err
+				return compiled.Unknown, err
 			}
-			return program.Unknown, nil
+			return compiled.Unknown, nil
 		}
 	}
 }
@@ -50,15 +50,15 @@ func (o *Opening) Protocol() (program.Sniffed, error) {
 // Two things are otherwise. A first word that is not in capitals is no method, so a client of another protocol does not wait for a line that never
 // ends. And a line that is nearly HTTP/1.1 (a space in its path, a version such as HTTP/1.10) is taken for it, and refused by the codec: a
 // server might read it as a request, which Envoy passes on as bytes.
-func classify(b []byte) (p program.Sniffed, clear bool) {
+func classify(b []byte) (p compiled.Sniffed, clear bool) {
 	if b, clear = skipEmptyLines(b); !clear {
-		return program.Unknown, false
+		return compiled.Unknown, false
 	}
 	if len(b) >= len(Preface) && string(b[:len(Preface)]) == Preface {
-		return program.H2C, true
+		return compiled.H2C, true
 	}
 	if len(b) < len(Preface) && string(b) == Preface[:len(b)] {
-		return program.Unknown, false
+		return compiled.Unknown, false
 	}
 	method := bytes.IndexByte(b, ' ')
 	word := b
@@ -67,28 +67,28 @@ func classify(b []byte) (p program.Sniffed, clear bool) {
 	}
 	for _, c := range word {
 		if (c < 'A' || c > 'Z') && c != '-' && c != '_' {
-			return program.Unknown, true
+			return compiled.Unknown, true
 		}
 	}
 	end := bytes.IndexByte(b, '\n')
 	switch {
 	case method == 0 || len(word) > maxMethod:
-		return program.Unknown, true
+		return compiled.Unknown, true
 	case end < 0:
-		return program.Unknown, false
+		return compiled.Unknown, false
 	}
 	words := bytes.FieldsFunc(b[:end], func(r rune) bool { return r <= ' ' }) // what servers skip between words and at the line's end
 	switch {
 	case len(words) < 2:
-		return program.Unknown, true
+		return compiled.Unknown, true
 	case isOtherVersion(words[len(words)-1]):
-		return program.HTTP10, true
+		return compiled.HTTP10, true
 	case len(words[len(words)-1]) >= 5 && bytes.EqualFold(words[len(words)-1][:5], []byte("HTTP/")):
-		return program.HTTP11, true
+		return compiled.HTTP11, true
 	case words[1][0] == '/':
-		return program.HTTP10, true
+		return compiled.HTTP10, true
 	}
-	return program.Unknown, true
+	return compiled.Unknown, true
 }
 
 // isOtherVersion tells whether a word is an HTTP version, and not 1.1.

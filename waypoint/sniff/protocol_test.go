@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // client says something in pieces, and ends.
@@ -22,7 +22,7 @@ type client struct {
 
 func (c *client) Read(p []byte) (int, error) { return c.r.Read(p[:min(len(p), c.piece)]) }
 
-func protocolOf(in string, piece int) (program.Sniffed, []byte, error) {
+func protocolOf(in string, piece int) (compiled.Sniffed, []byte, error) {
 	o := Open(&client{r: bytes.NewReader([]byte(in)), piece: piece}, 0)
 	p, err := o.Protocol()
 	return p, o.Bytes(), err
@@ -31,20 +31,20 @@ func protocolOf(in string, piece int) (program.Sniffed, []byte, error) {
 // What Envoy 1.40's http_inspector says of the same lines; where it differs, the line says so.
 func TestProtocol(t *testing.T) {
 	long := func(version string) string { return "GET /" + strings.Repeat("a", 60_000) + " " + version + "\r\n" }
-	for protocol, lines := range map[program.Sniffed][]string{
-		program.HTTP11: {
+	for protocol, lines := range map[compiled.Sniffed][]string{
+		compiled.HTTP11: {
 			"GET / HTTP/1.1\r\n", "GET / HTTP/1.1\n", "GET / HTTP/1.1 \r\n", "GET  / HTTP/1.1\r\n", "GET http://a/b HTTP/1.1\r\n", "CONNECT a:80 HTTP/1.1\r\n", "FOO / HTTP/1.1\r\n",
 			"PRI * HTTP/1.1\r\n", long("HTTP/1.1"),
 			// To Envoy these are no HTTP; a server may think otherwise.
 			"GET /a b HTTP/1.1\r\n", "GET / HTTP/1.10\r\n", "GET / HTTP/11\r\n", "GET / HTTP/1.1;\r\n", "GET / http/1.1\r\n", "\r\nGET / HTTP/1.1\r\n",
 		},
-		program.HTTP10: {
+		compiled.HTTP10: {
 			"GET / HTTP/1.0\r\n", "GET / HTTP/1.0\n", "GET http://a/b HTTP/1.0\r\n", "OPTIONS * HTTP/1.0\r\n", "FOO / HTTP/1.0\r\n", "GET / HTTP/0.9\r\n", "GET / HTTP/1.2\r\n", "GET / HTTP/2.0\r\n",
 			"GET /\r\n", "GET / \r\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\rx", long("HTTP/1.0"),
 			"\r\nGET / HTTP/1.0\r\n", // no HTTP to Envoy, which comes to the same
 		},
-		program.H2C: {Preface},
-		program.Unknown: {
+		compiled.H2C: {Preface},
+		compiled.Unknown: {
 			"hello\r\n", "SELECT 1\r\n", "EHLO a\r\n", "?!bytes", "GET\r\n", "GET \r\n", "GET / HT", "\x16\x03\x01", " GET / HTTP/1.1\r\n", "A/B / HTTP/1.1\r\n",
 			"get / HTTP/1.1\r\n", // HTTP to Envoy, which waits for the end of the line
 		},
@@ -85,7 +85,7 @@ func FuzzProtocol(f *testing.F) {
 			}
 		}
 		if r, err := http.ReadRequest(bufio.NewReader(io.LimitReader(bytes.NewReader(in), maxLine))); err == nil && isMethod(r.Method) &&
-			(whole == program.Unknown || whole == program.HTTP10 && r.ProtoAtLeast(1, 1) && r.Proto == "HTTP/1.1") {
+			(whole == compiled.Unknown || whole == compiled.HTTP10 && r.ProtoAtLeast(1, 1) && r.Proto == "HTTP/1.1") {
 			t.Errorf("%s %s gets the TCP chain", r.Method, r.RequestURI)
 		}
 	})
@@ -98,8 +98,8 @@ func isMethod(s string) bool {
 
 // An HTTP server behind the TCP chain may take the first line of HTTP/2's preface for a request; half a line it does not.
 func TestAPrefaceCutShort(t *testing.T) {
-	for in, want := range map[string]program.Sniffed{
-		"PRI * HTTP/2.0\r\n\r\n": program.H2C, "\r\nPRI * HTTP/2.0\r\n": program.H2C, "PRI * HTTP/2.0\r\n\r\nSM\r\n": program.H2C, "PRI * HTTP": program.Unknown,
+	for in, want := range map[string]compiled.Sniffed{
+		"PRI * HTTP/2.0\r\n\r\n": compiled.H2C, "\r\nPRI * HTTP/2.0\r\n": compiled.H2C, "PRI * HTTP/2.0\r\n\r\nSM\r\n": compiled.H2C, "PRI * HTTP": compiled.Unknown,
 	} {
 		got, read, err := protocolOf(in, 5)
 		if got != want || string(read) != in || err != nil {
@@ -110,9 +110,9 @@ func TestAPrefaceCutShort(t *testing.T) {
 
 // nginx and Node.js take a request behind any number of empty lines. Ours refuses it, so it must not get the TCP chain.
 func TestBehindEmptyLines(t *testing.T) {
-	for in, want := range map[string]program.Sniffed{
-		"\r\n\r\nGET /admin HTTP/1.1\r\n": program.HTTP11, "\n\r\n\nGET /admin HTTP/1.1\r\n": program.HTTP11, "\r\n\r\n" + Preface: program.H2C,
-		"\r\n\r\nhello\r\n": program.Unknown, "\r\rGET /admin HTTP/1.1\r\n": program.Unknown,
+	for in, want := range map[string]compiled.Sniffed{
+		"\r\n\r\nGET /admin HTTP/1.1\r\n": compiled.HTTP11, "\n\r\n\nGET /admin HTTP/1.1\r\n": compiled.HTTP11, "\r\n\r\n" + Preface: compiled.H2C,
+		"\r\n\r\nhello\r\n": compiled.Unknown, "\r\rGET /admin HTTP/1.1\r\n": compiled.Unknown,
 	} {
 		if got, read, err := protocolOf(in, 3); got != want || !strings.HasPrefix(in, string(read)) || err != nil {
 			t.Errorf("%q is protocol %v, want %v; %q was read, %v", in, got, want, read, err)

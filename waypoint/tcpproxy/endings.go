@@ -5,9 +5,9 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
@@ -34,7 +34,7 @@ var (
 )
 
 // diagnose finds out why the session failed, for its record and the log of failures. tcp is nil where the chain is for something else.
-func (s *Session) diagnose(tcp *program.TCP, d *filter.Denial) {
+func (s *Session) diagnose(tcp *compiled.TCP, d *filter.Denial) {
 	r := &s.rec
 	c := diagnosis.Case{Cause: d.Cause, Record: r, Said: d.Why, Err: s.failed, Host: s.host, Tunnel: s.info.Local}
 	if r.UpstreamCluster != "" {

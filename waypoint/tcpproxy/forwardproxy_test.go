@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 )
 
 // The client's bytes must not reach a forward proxy before it accepts the tunnel.
@@ -32,7 +32,7 @@ func TestForwardProxy(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			inMesh(t, func(m *mesh) {
-				m.tcp.Tunnel = &program.Connect{Authority: "partner.example:443"}
+				m.tcp.Tunnel = &compiled.Connect{Authority: "partner.example:443"}
 				m.begin()
 				m.client.say("early")
 				m.want("", connect, "")

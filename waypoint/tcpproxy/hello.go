@@ -3,7 +3,7 @@ package tcpproxy
 import (
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
 )
 
@@ -55,7 +55,7 @@ func (s *Session) passHello(o *sniff.Opening) {
 }
 
 // nameDenied finds the name that a client asked for whom policy denied without knowing it: logs are to have it. A TLS client says its hello at once.
-func (s *Session) nameDenied(o *sniff.Opening, chain *program.Chain) {
+func (s *Session) nameDenied(o *sniff.Opening, chain *compiled.Chain) {
 	if s.helloWithin == 0 || chain.TCP == nil || len(chain.TCP.Logs) == 0 {
 		return
 	}

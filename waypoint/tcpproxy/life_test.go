@@ -21,12 +21,12 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
@@ -86,7 +86,7 @@ func TestBothSides(t *testing.T) {
 			m.want(reset, reset, "after 45s NR filter_chain_not_found, no_service 10.96.0.10:80")
 		},
 		"it becomes one for HTTP": func(m *mesh) {
-			m.chain.Store(&program.Chain{HTTP: &program.HTTP{}})
+			m.chain.Store(&compiled.Chain{HTTP: &compiled.HTTP{}})
 			m.session.Recheck()
 			time.Sleep(time.Minute)
 			m.want(reset, reset, "after 45s NR filter_chain_changed_protocol, no_service 10.96.0.10:80")
@@ -110,8 +110,8 @@ func TestBothSides(t *testing.T) {
 // secure has the first pod spoken to by TLS from now on.
 func (m *mesh) secure() {
 	e := pod(1, 0)
-	e.Hops = append(e.Hops, program.Hop{TLS: &program.ClientTLS{Key: "tls"}})
-	m.cluster.Endpoints = []*program.Endpoint{e}
+	e.Hops = append(e.Hops, compiled.Hop{TLS: &compiled.ClientTLS{Key: "tls"}})
+	m.cluster.Endpoints = []*compiled.Endpoint{e}
 	m.push()
 }
 
@@ -142,7 +142,7 @@ func TestTimeouts(t *testing.T) {
 
 // ejects has the cluster take an endpoint out after so many failures in a row.
 func (m *mesh) ejects(after uint32) {
-	m.cluster.Outlier = &program.OutlierDetection{Consecutive5xx: after, EnforceConsecutive5xx: 100, Interval: time.Hour, BaseEjectionTime: time.Hour, MaxEjectionPercent: 100}
+	m.cluster.Outlier = &compiled.OutlierDetection{Consecutive5xx: after, EnforceConsecutive5xx: 100, Interval: time.Hour, BaseEjectionTime: time.Hour, MaxEjectionPercent: 100}
 }
 
 // How a session finds its server, or does not.
@@ -157,7 +157,7 @@ func TestConnecting(t *testing.T) {
 	for name, do := range map[string]func(m *mesh){
 		"as many attempts as there may be": func(m *mesh) {
 			m.ejects(1)
-			m.cluster.Endpoints, m.tcp.ConnectAttempts = []*program.Endpoint{pod(1, 0), pod(2, 1), pod(3, 2)}, 2
+			m.cluster.Endpoints, m.tcp.ConnectAttempts = []*compiled.Endpoint{pod(1, 0), pod(2, 1), pod(3, 2)}, 2
 			m.opens[one], m.opens[two] = -1, -1
 			m.begin()
 			m.want(reset, nobody, "after 0s UF,URX, port_closed CONNECT failed with status 503")
@@ -176,7 +176,7 @@ func TestConnecting(t *testing.T) {
 		},
 		"the third one serves": func(m *mesh) {
 			m.ejects(1)
-			m.cluster.Endpoints, m.tcp.ConnectAttempts = []*program.Endpoint{pod(1, 0), pod(2, 1), pod(3, 2)}, 9
+			m.cluster.Endpoints, m.tcp.ConnectAttempts = []*compiled.Endpoint{pod(1, 0), pod(2, 1), pod(3, 2)}, 9
 			m.opens[one], m.opens[two] = -1, -1
 			m.begin()
 			if m.want("", "", ""); !slices.Equal(m.asked, []string{one, two, three}) {
@@ -194,7 +194,7 @@ func TestConnecting(t *testing.T) {
 		},
 		"a silent endpoint takes no attempt": func(m *mesh) {
 			m.ejects(1)
-			m.cluster.Endpoints, m.opens[one] = []*program.Endpoint{pod(1, 0), pod(2, 1)}, time.Minute
+			m.cluster.Endpoints, m.opens[one] = []*compiled.Endpoint{pod(1, 0), pod(2, 1)}, time.Minute
 			m.cluster.Limits.MaxConnections = 2 // the probe of the silent one is a connection, too
 			m.begin()
 			time.Sleep(2 * time.Second)
@@ -242,12 +242,12 @@ func TestConnecting(t *testing.T) {
 			m.want(reset, nobody, "after 0s UO, circuit_breaker connectionPool.tcp.maxConnections")
 		},
 		"all of its endpoints are down": func(m *mesh) {
-			m.cluster.Endpoints[0].Health = program.Unhealthy
+			m.cluster.Endpoints[0].Health = compiled.Unhealthy
 			m.begin()
 			m.want(reset, nobody, "after 0s UH, endpoints_ejected")
 		},
 		"the name leads nowhere": func(m *mesh) {
-			m.cluster.Dynamic, m.info.RequestedServerName = &program.Dynamic{Under: "*.example"}, "other"
+			m.cluster.Dynamic, m.info.RequestedServerName = &compiled.Dynamic{Under: "*.example"}, "other"
 			m.begin()
 			m.want(reset, nobody, `after 0s DF, name_not_found name "other": does not match *.example`)
 			if got := m.records[0].UpstreamTransportFailureReason; got != `name "other": does not match *.example` {
@@ -255,7 +255,7 @@ func TestConnecting(t *testing.T) {
 			}
 		},
 		"the client's address decides": func(m *mesh) {
-			m.cluster.LB, m.cluster.Endpoints, m.tcp.HashSourceIP = program.LB{Policy: program.Maglev, MaglevTable: 251}, nil, true
+			m.cluster.LB, m.cluster.Endpoints, m.tcp.HashSourceIP = compiled.LB{Policy: compiled.Maglev, MaglevTable: 251}, nil, true
 			for n := range 200 {
 				m.cluster.Endpoints = append(m.cluster.Endpoints, pod(n+1, 0))
 			}
@@ -403,14 +403,14 @@ func TestBothConnectionsAreClosed(t *testing.T) {
 	down, up := &closing{Conn: hbone.FromNetConn(here)}, &closing{Conn: hbone.FromNetConn(there)}
 	_, _ = client.CloseWrite(), server.CloseWrite()
 	s := &Session{down: down}
-	if s.copyBoth(&program.TCP{}, up, nil, nil); !down.closed || !up.closed {
+	if s.copyBoth(&compiled.TCP{}, up, nil, nil); !down.closed || !up.closed {
 		t.Errorf("closed: the client's %v, the server's %v", down.closed, up.closed)
 	}
 }
 
 // Each weight has its share, be it the smallest.
 func TestSmallWeights(t *testing.T) {
-	tcp := &program.TCP{TotalWeight: 3, Clusters: []program.WeightedCluster{{Name: "a", Weight: 1}, {Name: "b", Weight: 1}, {Name: "c", Weight: 1}, {Name: "none"}}}
+	tcp := &compiled.TCP{TotalWeight: 3, Clusters: []compiled.WeightedCluster{{Name: "a", Weight: 1}, {Name: "b", Weight: 1}, {Name: "c", Weight: 1}, {Name: "none"}}}
 	got := map[string]int{}
 	for range 3000 {
 		got[choose(tcp)]++

@@ -4,10 +4,10 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // resets is a tunnel that only learns whether it was reset.
@@ -20,9 +20,9 @@ func (r *resets) Reset(c message.ResetCode) { r.codes = append(r.codes, c) }
 
 // The chain may go between the moment at which a tunnel was dispatched to it and the session's own look at it.
 func TestChainThatIsGoneWhenTheSessionBegins(t *testing.T) {
-	env := &Env{Peer: func(*program.Endpoint, *hbone.Told) *telemetry.Peer { return nil }}
+	env := &Env{Peer: func(*compiled.Endpoint, *hbone.Told) *telemetry.Peer { return nil }}
 	down := &resets{}
-	env.New(down, &filter.Conn{}, chainFunc(func() *program.Chain { return nil })).Serve(nil)
+	env.New(down, &filter.Conn{}, chainFunc(func() *compiled.Chain { return nil })).Serve(nil)
 	if len(down.codes) != 1 || env.Stats.Denied.Load() != 1 || env.Stats.Active.Load() != 0 {
 		t.Errorf("resets %v, denied %d, active %d", down.codes, env.Stats.Denied.Load(), env.Stats.Active.Load())
 	}

@@ -1,8 +1,8 @@
 package tcpproxy
 
 import (
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
@@ -11,7 +11,7 @@ type Chains interface {
 	// Current returns the session's chain in the active configuration, or nil if
 	// there is none, and the recheck result for the session's tunnel. It does not
 	// block.
-	Current() (*program.Chain, recheck.Result)
+	Current() (*compiled.Chain, recheck.Result)
 }
 
 // Recheck applies the active configuration to the session. A session that a
@@ -43,7 +43,7 @@ func (s *Session) Recheck() {
 
 // compareLocked compares chain with the one that admitted the session. reason is
 // logged if the session is still open after the drain time.
-func (s *Session) compareLocked(chain *program.Chain) (_ recheck.Result, reason *filter.Denial) {
+func (s *Session) compareLocked(chain *compiled.Chain) (_ recheck.Result, reason *filter.Denial) {
 	if d := unusable(chain); d != nil {
 		return recheck.Result{Action: recheck.Drain}, d
 	}

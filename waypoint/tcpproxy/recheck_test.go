@@ -7,15 +7,15 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
 // chainFunc is a [Chains] for a tunnel that no push affects.
-type chainFunc func() *program.Chain
+type chainFunc func() *compiled.Chain
 
-func (f chainFunc) Current() (*program.Chain, recheck.Result) { return f(), recheck.Result{} }
+func (f chainFunc) Current() (*compiled.Chain, recheck.Result) { return f(), recheck.Result{} }
 
 // fixedPolicy is an RBAC filter with a constant decision.
 type fixedPolicy struct{ telemetry.Verdict }

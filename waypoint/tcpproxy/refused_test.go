@@ -11,9 +11,9 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // closed is a network in which nobody listens.
@@ -27,17 +27,17 @@ func (closed) DialContext(context.Context, string, string) (net.Conn, error) {
 func TestRefusedSessionsAreNotCounted(t *testing.T) {
 	m := cluster.NewManager(cluster.Options{Dialer: closed{}, Logger: slog.New(slog.DiscardHandler)})
 	t.Cleanup(m.Close)
-	m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": {
-		Name: "c", Limits: program.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: 1},
-		Endpoints: []*program.Endpoint{{Key: "e", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1, Hops: []program.Hop{{Dial: "10.0.0.1:80"}}}},
+	m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": {
+		Name: "c", Limits: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: 1},
+		Endpoints: []*compiled.Endpoint{{Key: "e", Address: netip.MustParseAddrPort("10.0.0.1:80"), Weight: 1, Hops: []compiled.Hop{{Dial: "10.0.0.1:80"}}}},
 	}}})
-	env := &Env{Clusters: m, Peer: func(*program.Endpoint, *hbone.Told) *telemetry.Peer { return nil }}
+	env := &Env{Clusters: m, Peer: func(*compiled.Endpoint, *hbone.Told) *telemetry.Peer { return nil }}
 	c := m.Get("c")
 	for range 3 {
 		here, there := net.Pipe()
 		s := env.New(hbone.FromNetConn(here), &filter.Conn{}, nil)
 		s.rec.Start = time.Now()
-		_, _, _, err := s.connect(&program.TCP{ConnectAttempts: 2}, c)
+		_, _, _, err := s.connect(&compiled.TCP{ConnectAttempts: 2}, c)
 		if err == nil || errors.Is(err, cluster.ErrOverflow) {
 			t.Errorf("not refused, but %v", err)
 		}

@@ -15,9 +15,9 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
 )
 
@@ -84,18 +84,18 @@ func (w *world) Report(*telemetry.Record, filter.Phase) { w.reports++ }
 func (w *world) Log(r *telemetry.Record)                { w.last, w.logged = *r, w.logged+1 }
 
 // to is a cluster that takes one connection.
-func to(name string, addresses ...string) *program.Cluster {
-	c := &program.Cluster{Name: name, Limits: program.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: 1}}
+func to(name string, addresses ...string) *compiled.Cluster {
+	c := &compiled.Cluster{Name: name, Limits: compiled.CircuitBreakers{MaxConnections: 1, MaxPending: 1, MaxRequests: 1}}
 	for _, a := range addresses {
-		c.Endpoints = append(c.Endpoints, &program.Endpoint{Key: a, Address: netip.MustParseAddrPort(a), Weight: 1, Hops: []program.Hop{{Dial: a}}})
+		c.Endpoints = append(c.Endpoints, &compiled.Endpoint{Key: a, Address: netip.MustParseAddrPort(a), Weight: 1, Hops: []compiled.Hop{{Dial: a}}})
 	}
 	return c
 }
 
 func (w *world) env() *Env {
 	m := cluster.NewManager(cluster.Options{Dialer: w, Logger: slog.New(slog.DiscardHandler)})
-	m.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": to("c", "10.0.0.1:80"), "breaks": to("breaks", "10.0.0.3:80"), "empty": to("empty"), "closed": to("closed", "10.0.0.2:80"), "full": to("full", "10.0.0.1:80")}})
-	return &Env{Clusters: m, Peer: func(*program.Endpoint, *hbone.Told) *telemetry.Peer { return nil }}
+	m.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": to("c", "10.0.0.1:80"), "breaks": to("breaks", "10.0.0.3:80"), "empty": to("empty"), "closed": to("closed", "10.0.0.2:80"), "full": to("full", "10.0.0.1:80")}})
+	return &Env{Clusters: m, Peer: func(*compiled.Endpoint, *hbone.Told) *telemetry.Peer { return nil }}
 }
 
 // How sessions end, and what the log says of them. The client sends a word of four bytes and hears it again.
@@ -110,10 +110,10 @@ func TestSessions(t *testing.T) {
 			t.Errorf("the client hears %q, %v", word, err)
 		}
 	}
-	toServer := []program.WeightedCluster{{Name: "c"}}
+	toServer := []compiled.WeightedCluster{{Name: "c"}}
 	for _, tt := range []struct {
 		name    string
-		chain   program.Chain
+		chain   compiled.Chain
 		denies  bool
 		client  func(*testing.T, *end, *world, *Session) // nil: it waits for the end
 		details string
@@ -122,7 +122,7 @@ func TestSessions(t *testing.T) {
 		bytes   uint64
 		reports int // at the beginning, each 25 s, and at the end
 	}{
-		{name: "the client ends, and hears the rest", chain: program.Chain{TCP: &program.TCP{Clusters: toServer, IdleTimeout: time.Hour, MaxDuration: time.Hour}}, bytes: 4, reports: 2,
+		{name: "the client ends, and hears the rest", chain: compiled.Chain{TCP: &compiled.TCP{Clusters: toServer, IdleTimeout: time.Hour, MaxDuration: time.Hour}}, bytes: 4, reports: 2,
 			client: func(t *testing.T, c *end, _ *world, _ *Session) {
 				go func() {
 					_, _ = c.Write([]byte("word"))
@@ -132,19 +132,19 @@ func TestSessions(t *testing.T) {
 					t.Errorf("the client hears %q, %v", heard, err)
 				}
 			}},
-		{name: "idle", chain: program.Chain{TCP: &program.TCP{Clusters: toServer, IdleTimeout: time.Minute}}, details: "tcp_session_idle_timeout", lasts: time.Minute, reports: 4},
-		{name: "idle after a word", chain: program.Chain{TCP: &program.TCP{Clusters: toServer, IdleTimeout: time.Minute}}, details: "tcp_session_idle_timeout", lasts: 90 * time.Second, bytes: 4, reports: 5,
+		{name: "idle", chain: compiled.Chain{TCP: &compiled.TCP{Clusters: toServer, IdleTimeout: time.Minute}}, details: "tcp_session_idle_timeout", lasts: time.Minute, reports: 4},
+		{name: "idle after a word", chain: compiled.Chain{TCP: &compiled.TCP{Clusters: toServer, IdleTimeout: time.Minute}}, details: "tcp_session_idle_timeout", lasts: 90 * time.Second, bytes: 4, reports: 5,
 			client: func(t *testing.T, c *end, _ *world, _ *Session) {
 				time.Sleep(30 * time.Second)
 				say(t, c)
 			}},
-		{name: "too long", chain: program.Chain{TCP: &program.TCP{Clusters: toServer, MaxDuration: time.Minute}}, details: "max_connection_duration", flag: telemetry.FlagDurationTimeout, lasts: time.Minute, bytes: 4, reports: 4, client: func(t *testing.T, c *end, _ *world, _ *Session) { say(t, c) }},
-		{name: "policy denies it", chain: program.Chain{TCP: &program.TCP{Clusters: toServer}}, denies: true, details: "denied by policy", reports: 1},
-		{name: "no such cluster", chain: program.Chain{TCP: &program.TCP{Clusters: []program.WeightedCluster{{Name: "gone"}}}}, flag: telemetry.FlagNoClusterFound, reports: 1},
-		{name: "no endpoint", chain: program.Chain{TCP: &program.TCP{Clusters: []program.WeightedCluster{{Name: "empty"}}}}, flag: telemetry.FlagNoHealthyUpstream, reports: 1},
-		{name: "nobody listens", chain: program.Chain{TCP: &program.TCP{Clusters: []program.WeightedCluster{{Name: "closed"}}}}, flag: telemetry.FlagUpstreamConnectionFailure, reports: 1},
-		{name: "too many connections", chain: program.Chain{TCP: &program.TCP{Clusters: []program.WeightedCluster{{Name: "full"}}}}, flag: telemetry.FlagUpstreamOverflow, reports: 1},
-		{name: "a refused chain", chain: program.Chain{TCP: &program.TCP{Clusters: toServer}, Refused: io.ErrUnexpectedEOF}, details: "config_refused", flag: telemetry.FlagNoFilterConfigFound, reports: 1},
+		{name: "too long", chain: compiled.Chain{TCP: &compiled.TCP{Clusters: toServer, MaxDuration: time.Minute}}, details: "max_connection_duration", flag: telemetry.FlagDurationTimeout, lasts: time.Minute, bytes: 4, reports: 4, client: func(t *testing.T, c *end, _ *world, _ *Session) { say(t, c) }},
+		{name: "policy denies it", chain: compiled.Chain{TCP: &compiled.TCP{Clusters: toServer}}, denies: true, details: "denied by policy", reports: 1},
+		{name: "no such cluster", chain: compiled.Chain{TCP: &compiled.TCP{Clusters: []compiled.WeightedCluster{{Name: "gone"}}}}, flag: telemetry.FlagNoClusterFound, reports: 1},
+		{name: "no endpoint", chain: compiled.Chain{TCP: &compiled.TCP{Clusters: []compiled.WeightedCluster{{Name: "empty"}}}}, flag: telemetry.FlagNoHealthyUpstream, reports: 1},
+		{name: "nobody listens", chain: compiled.Chain{TCP: &compiled.TCP{Clusters: []compiled.WeightedCluster{{Name: "closed"}}}}, flag: telemetry.FlagUpstreamConnectionFailure, reports: 1},
+		{name: "too many connections", chain: compiled.Chain{TCP: &compiled.TCP{Clusters: []compiled.WeightedCluster{{Name: "full"}}}}, flag: telemetry.FlagUpstreamOverflow, reports: 1},
+		{name: "a refused chain", chain: compiled.Chain{TCP: &compiled.TCP{Clusters: toServer}, Refused: io.ErrUnexpectedEOF}, details: "config_refused", flag: telemetry.FlagNoFilterConfigFound, reports: 1},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -155,7 +155,7 @@ func TestSessions(t *testing.T) {
 				m.Get("full").Hosts()[0].TryBeginSession()
 				tt.chain.Network, tt.chain.TCP.Logs = []filter.Network{w}, []filter.AccessLog{w}
 				here, client := pair()
-				s := env.New(hbone.FromNetConn(here), &filter.Conn{}, chainFunc(func() *program.Chain { return &tt.chain }))
+				s := env.New(hbone.FromNetConn(here), &filter.Conn{}, chainFunc(func() *compiled.Chain { return &tt.chain }))
 				over := make(chan struct{})
 				go func() {
 					defer close(over)
@@ -191,7 +191,7 @@ func TestSessions(t *testing.T) {
 // A session goes to one of several clusters, by their weights.
 func TestWeights(t *testing.T) {
 	for _, tt := range []struct{ a, b, fewest, most int }{{0, 5, 0, 0}, {5, 0, 1000, 1000}, {1, 3, 150, 350}} {
-		tcp := &program.TCP{Clusters: []program.WeightedCluster{{Name: "a", Weight: uint32(tt.a)}, {Name: "b", Weight: uint32(tt.b)}}, TotalWeight: uint32(tt.a + tt.b)}
+		tcp := &compiled.TCP{Clusters: []compiled.WeightedCluster{{Name: "a", Weight: uint32(tt.a)}, {Name: "b", Weight: uint32(tt.b)}}, TotalWeight: uint32(tt.a + tt.b)}
 		n := 0
 		for range 1000 {
 			if choose(tcp) == "a" {
@@ -202,7 +202,7 @@ func TestWeights(t *testing.T) {
 			t.Errorf("weights %d and %d: %d of 1000 go to the first", tt.a, tt.b, n)
 		}
 	}
-	if got := choose(&program.TCP{}); got != "" {
+	if got := choose(&compiled.TCP{}); got != "" {
 		t.Errorf("without clusters: %q", got)
 	}
 }
@@ -225,8 +225,8 @@ func TestOpeningReachesTheServer(t *testing.T) {
 	if err := o.Begin(); err != nil {
 		t.Fatal(err)
 	}
-	s := env.New(down, &filter.Conn{}, chainFunc(func() *program.Chain {
-		return &program.Chain{TCP: &program.TCP{Clusters: []program.WeightedCluster{{Name: "c"}}}}
+	s := env.New(down, &filter.Conn{}, chainFunc(func() *compiled.Chain {
+		return &compiled.Chain{TCP: &compiled.TCP{Clusters: []compiled.WeightedCluster{{Name: "c"}}}}
 	}))
 	s.Serve(o)
 	if got := <-heard; got != "first second" {
@@ -259,8 +259,8 @@ func TestQuestions(t *testing.T) {
 		env := (&world{}).env()
 		here, _ := pair()
 		first, second := &asks{who: "first"}, &asks{who: "second", answer: answer}
-		chain := &program.Chain{TCP: &program.TCP{}, Network: []filter.Network{first, second}}
-		s := env.New(hbone.FromNetConn(here), &filter.Conn{}, chainFunc(func() *program.Chain { return chain }))
+		chain := &compiled.Chain{TCP: &compiled.TCP{}, Network: []filter.Network{first, second}}
+		s := env.New(hbone.FromNetConn(here), &filter.Conn{}, chainFunc(func() *compiled.Chain { return chain }))
 		s.Serve(nil) // to no cluster, if it begins
 		if begun := env.Stats.Failed.Load() == 1; begun != (answer == nil) || begun == (env.Stats.Denied.Load() == 1) || first.asked != 1 || second.asked != 1 {
 			t.Errorf("%v: begun %t, asked %d and %d times", answer, begun, first.asked, second.asked)
@@ -269,7 +269,7 @@ func TestQuestions(t *testing.T) {
 			if d := s.denied(chain); d != nil {
 				t.Errorf("the same questions once more: %+v", d)
 			}
-			if d := s.denied(&program.Chain{TCP: &program.TCP{}, Network: []filter.Network{&asks{who: "third"}}}); d == nil || d.Details != "policy_changed" {
+			if d := s.denied(&compiled.Chain{TCP: &compiled.TCP{}, Network: []filter.Network{&asks{who: "third"}}}); d == nil || d.Details != "policy_changed" {
 				t.Errorf("a new question: %+v", d)
 			}
 		}
@@ -281,7 +281,7 @@ func TestQuestions(t *testing.T) {
 func TestUnreadableHello(t *testing.T) {
 	for _, reads := range []bool{false, true} {
 		s := (&Env{}).New(nil, &filter.Conn{UnreadableHello: true}, nil)
-		if d := s.denied(&program.Chain{TCP: &program.TCP{}, ReadsServerName: reads}); (d != nil) != reads {
+		if d := s.denied(&compiled.Chain{TCP: &compiled.TCP{}, ReadsServerName: reads}); (d != nil) != reads {
 			t.Errorf("a policy asks for the name: %t, %+v", reads, d)
 		}
 	}
@@ -294,8 +294,8 @@ func TestServerBreaksOff(t *testing.T) {
 	defer env.Clusters.Close()
 	here, client := pair()
 	go func() { _, _ = client.Write([]byte("word")) }()
-	env.New(hbone.FromNetConn(here), &filter.Conn{}, chainFunc(func() *program.Chain {
-		return &program.Chain{TCP: &program.TCP{Clusters: []program.WeightedCluster{{Name: "breaks"}}, Logs: []filter.AccessLog{w}}}
+	env.New(hbone.FromNetConn(here), &filter.Conn{}, chainFunc(func() *compiled.Chain {
+		return &compiled.Chain{TCP: &compiled.TCP{Clusters: []compiled.WeightedCluster{{Name: "breaks"}}, Logs: []filter.AccessLog{w}}}
 	})).Serve(nil)
 	if f := w.last.Failure; f == nil || f.Cause != failures.EndpointReset || !w.last.Flags.Has(telemetry.FlagUpstreamConnectionTermination) {
 		t.Errorf("%+v, flags %v", f, w.last.Flags)

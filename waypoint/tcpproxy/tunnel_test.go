@@ -19,12 +19,12 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
 )
 
@@ -32,9 +32,9 @@ import (
 type mesh struct {
 	t       *testing.T
 	env     *Env
-	tcp     *program.TCP
-	cluster *program.Cluster
-	chain   atomic.Pointer[program.Chain]
+	tcp     *compiled.TCP
+	cluster *compiled.Cluster
+	chain   atomic.Pointer[compiled.Chain]
 	info    filter.Conn
 	hello   *time.Duration // for how long it is watched for; nil: it is not
 	began   time.Time
@@ -101,10 +101,10 @@ func (p *party) heard() string {
 }
 
 // pod is an endpoint behind a tunnel.
-func pod(n int, priority uint32) *program.Endpoint {
+func pod(n int, priority uint32) *compiled.Endpoint {
 	a := fmt.Sprintf("10.0.0.%d:80", n)
-	return &program.Endpoint{Key: a, Display: "pod" + fmt.Sprint(n), Address: netip.MustParseAddrPort(a), Weight: 1, Priority: priority,
-		Hops: []program.Hop{{Dial: "node"}, {Connect: &program.Connect{Authority: a, Told: true}}}}
+	return &compiled.Endpoint{Key: a, Display: "pod" + fmt.Sprint(n), Address: netip.MustParseAddrPort(a), Weight: 1, Priority: priority,
+		Hops: []compiled.Hop{{Dial: "node"}, {Connect: &compiled.Connect{Authority: a, Told: true}}}}
 }
 
 // inMesh runs a test, after which nothing may be counted any more.
@@ -112,11 +112,11 @@ func inMesh(t *testing.T, do func(m *mesh)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		m := &mesh{t: t, began: time.Now(), over: make(chan struct{}), opens: map[string]time.Duration{}, cluster: to("c")}
-		m.cluster.Endpoints, m.cluster.LB.Policy = []*program.Endpoint{pod(1, 0)}, program.RoundRobin
-		m.tcp = &program.TCP{Clusters: []program.WeightedCluster{{Name: "c"}}, Logs: []filter.AccessLog{m}}
-		m.chain.Store(&program.Chain{Name: "chain", TCP: m.tcp})
+		m.cluster.Endpoints, m.cluster.LB.Policy = []*compiled.Endpoint{pod(1, 0)}, compiled.RoundRobin
+		m.tcp = &compiled.TCP{Clusters: []compiled.WeightedCluster{{Name: "c"}}, Logs: []filter.AccessLog{m}}
+		m.chain.Store(&compiled.Chain{Name: "chain", TCP: m.tcp})
 		m.info = filter.Conn{ID: 7, Local: netip.MustParseAddrPort("10.96.0.10:80"), Remote: netip.MustParseAddrPort("10.0.0.9:4321")}
-		m.env = &Env{Clusters: cluster.NewManager(cluster.Options{Dialer: m, Logger: slog.New(slog.DiscardHandler)}), Peer: func(e *program.Endpoint, told *hbone.Told) *telemetry.Peer {
+		m.env = &Env{Clusters: cluster.NewManager(cluster.Options{Dialer: m, Logger: slog.New(slog.DiscardHandler)}), Peer: func(e *compiled.Endpoint, told *hbone.Told) *telemetry.Peer {
 			if told != nil {
 				return &telemetry.Peer{Name: told.Baggage}
 			}
@@ -190,12 +190,12 @@ func (m *mesh) Log(r *telemetry.Record) {
 
 func (m *mesh) push() {
 	next := *m.cluster
-	m.env.Clusters.Update(&program.Program{Clusters: map[string]*program.Cluster{"c": &next}})
+	m.env.Clusters.Update(&compiled.Program{Clusters: map[string]*compiled.Cluster{"c": &next}})
 }
 
 // filters puts a chain with these in force.
-func (m *mesh) filters(list ...filter.Network) *program.Chain {
-	c := &program.Chain{Name: "chain", TCP: m.tcp, Network: list, NetworkPlan: planOf(list...)}
+func (m *mesh) filters(list ...filter.Network) *compiled.Chain {
+	c := &compiled.Chain{Name: "chain", TCP: m.tcp, Network: list, NetworkPlan: planOf(list...)}
 	m.chain.Store(c)
 	return c
 }

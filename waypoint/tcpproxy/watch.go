@@ -5,15 +5,15 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // reporters are the filters of a chain that are told of the session. As with Envoy, they hear of one that was denied or reached
 // nobody too: a client that is refused again and again shows in istio_tcp_connections_opened_total.
 type reporters []filter.NetworkFinisher
 
-func reportersOf(chain *program.Chain) (list reporters) {
+func reportersOf(chain *compiled.Chain) (list reporters) {
 	for _, f := range chain.Network {
 		if r, ok := f.(filter.NetworkFinisher); ok {
 			list = append(list, r)
@@ -46,7 +46,7 @@ func (s *Session) report(list reporters, p filter.Phase) {
 }
 
 // watch runs the session's timers: reports, idle timeout, longest life. It returns what ends them.
-func (s *Session) watch(tcp *program.TCP, list reporters) (stop func()) {
+func (s *Session) watch(tcp *compiled.TCP, list reporters) (stop func()) {
 	done, ended := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(ended)
@@ -97,7 +97,7 @@ func (s *Session) fill(r *telemetry.Record) {
 }
 
 // finish tells of the session's end: to the filters that report, and to the access log.
-func (s *Session) finish(chain *program.Chain) {
+func (s *Session) finish(chain *compiled.Chain) {
 	r := &s.rec
 	s.fill(r)
 	if took, ok := r.Duration.Get(); ok {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
@@ -17,7 +18,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/memory"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
 )
@@ -31,7 +31,7 @@ func (p *port) newAcceptor() *hbone.Acceptor {
 }
 
 // now is the listener that the Program in force has for the port, or the last that it had.
-func (p *port) now() *program.Listener {
+func (p *port) now() *compiled.Listener {
 	for _, l := range p.server.InForce.Load().Listeners {
 		if slices.Contains(l.Addresses, p.addr) {
 			return l
@@ -120,7 +120,7 @@ func (p *port) connect(st *h2.Stream, c *hbone.Conn) {
 }
 
 // Now implements [exchange.Chains]: it returns the chain of the CONNECT requests that come to the port, nil if there is none.
-func (p *port) Now() *program.Chain {
+func (p *port) Now() *compiled.Chain {
 	l := p.now()
 	if l == nil || l.Refused != nil {
 		return nil
@@ -132,7 +132,7 @@ func (p *port) Now() *program.Chain {
 }
 
 // Current implements [exchange.Chains].
-func (p *port) Current() (*program.Chain, recheck.Result) { return p.Now(), recheck.Result{} }
+func (p *port) Current() (*compiled.Chain, recheck.Result) { return p.Now(), recheck.Result{} }
 
 // overloaded tells whether a new tunnel is refused while the budget for what waits to be read is used up: the nearest thing that a
 // waypoint has to Envoy's overload manager. Others have to make room for a client that has few. Who is refused is told that it may ask again

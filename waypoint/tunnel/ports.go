@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 )
 
@@ -24,7 +24,7 @@ type port struct {
 	listener net.Listener
 	acceptor *hbone.Acceptor
 	// last is the listener that the address had in the configuration before: when it has none any more, connections end by that one.
-	last atomic.Pointer[program.Listener]
+	last atomic.Pointer[compiled.Listener]
 
 	mu          sync.Mutex
 	plan        *recheck.Plan // of the HTTP filters for CONNECT requests
@@ -34,13 +34,13 @@ type port struct {
 // Bind makes the sockets those that the Program names; it returns what could not be bound. A listener whose certificate has not come yet
 // is left for the next time, which its coming brings about: a client that nobody listens to tries another endpoint, one whose handshake
 // fails has lost a request.
-func (s *Server) Bind(prog *program.Program) error {
+func (s *Server) Bind(prog *compiled.Program) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
 		return nil
 	}
-	wanted := map[netip.AddrPort]*program.Listener{}
+	wanted := map[netip.AddrPort]*compiled.Listener{}
 	for _, l := range prog.Listeners {
 		for _, a := range l.Addresses {
 			if wanted[a] == nil { // of two, connections get the first
@@ -72,7 +72,7 @@ func (s *Server) Bind(prog *program.Program) error {
 }
 
 // canServe tells whether a listener can finish handshakes. One that is refused never can, and says so to those who connect.
-func (s *Server) canServe(l *program.Listener) bool {
+func (s *Server) canServe(l *compiled.Listener) bool {
 	if l.Refused != nil || l.TLS == nil {
 		return true
 	}
@@ -106,10 +106,10 @@ func (s *Server) ports() []*port {
 }
 
 // IsOpen tells whether all addresses of the Program's listeners are bound.
-func (s *Server) IsOpen(prog *program.Program) bool {
+func (s *Server) IsOpen(prog *compiled.Program) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return !slices.ContainsFunc(prog.Listeners, func(l *program.Listener) bool {
+	return !slices.ContainsFunc(prog.Listeners, func(l *compiled.Listener) bool {
 		return slices.ContainsFunc(l.Addresses, func(a netip.AddrPort) bool { return s.bound[a] == nil })
 	})
 }

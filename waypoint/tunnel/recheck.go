@@ -3,8 +3,8 @@ package tunnel
 import (
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/tcpproxy"
 )
@@ -28,10 +28,10 @@ func (s *Server) Recheck() {
 
 // A view is a tunnel's state under one Program. It is immutable.
 type view struct {
-	program *program.Program
+	program *compiled.Program
 	// portChain serves CONNECT requests, and chain serves the tunnel's
 	// destination. Either is nil if the Program has none.
-	portChain, chain *program.Chain
+	portChain, chain *compiled.Chain
 	// result applies to everything that is in flight in the tunnel.
 	result recheck.Result
 
@@ -48,13 +48,13 @@ type view struct {
 }
 
 // Current implements [exchange.Chains] and [tcpproxy.Chains].
-func (c *inner) Current() (*program.Chain, recheck.Result) {
+func (c *inner) Current() (*compiled.Chain, recheck.Result) {
 	v := c.currentView()
 	return v.chain, v.result
 }
 
 // Now implements [exchange.Chains].
-func (c *inner) Now() *program.Chain {
+func (c *inner) Now() *compiled.Chain {
 	v := c.currentView()
 	if v.needsAdmission {
 		v = c.admitAgain()
@@ -164,7 +164,7 @@ func (c *inner) admitAgain() *view {
 
 // admitCopy runs the network filters of chain on a copy of conn, unless they
 // have the same guards as the plan that conn has passed.
-func admitCopy(conn *filter.Conn, passed *recheck.Plan, chain *program.Chain) (_ *filter.Conn, allowed bool) {
+func admitCopy(conn *filter.Conn, passed *recheck.Plan, chain *compiled.Chain) (_ *filter.Conn, allowed bool) {
 	if recheck.SameStages(passed, chain.NetworkPlan) {
 		return conn, true
 	}
@@ -176,7 +176,7 @@ func admitCopy(conn *filter.Conn, passed *recheck.Plan, chain *program.Chain) (_
 // drainDeadline returns when tunnels stop accepting requests if they were opened
 // before the guards of chain took effect. An idle tunnel is not rechecked until
 // its next request, so the port remembers the time of the change.
-func (p *port) drainDeadline(chain *program.Chain) time.Time {
+func (p *port) drainDeadline(chain *compiled.Chain) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if chain.Refused == nil && !recheck.SameStages(p.plan, chain.HTTP.Plan) {

@@ -8,8 +8,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 )
 
 // speakers find out about servers that speak first, as those of MySQL and SMTP, on ports that count as HTTP. Nothing is sent to an endpoint there before the client
@@ -33,7 +33,7 @@ const (
 )
 
 // watch looks after a client that has not said anything yet. One that asks a service which has answered requests costs next to nothing.
-func (k *speakers) watch(s *Server, c *inner, chain *program.Chain) {
+func (k *speakers) watch(s *Server, c *inner, chain *compiled.Chain) {
 	if chain == nil {
 		return
 	}

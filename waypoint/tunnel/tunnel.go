@@ -27,6 +27,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/exchange"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
@@ -35,7 +36,6 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/memory"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
-	"github.com/gowaypoint/gowaypoint/waypoint/program"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/sniff"
 	"github.com/gowaypoint/gowaypoint/waypoint/tcpproxy"
@@ -43,7 +43,7 @@ import (
 
 // Options are what a Server needs of the rest of the process.
 type Options struct {
-	InForce  *atomic.Pointer[program.Program]
+	InForce  *atomic.Pointer[compiled.Program]
 	Exchange *exchange.Env // for HTTP, the CONNECT of a tunnel included; New sets its Enter
 	TCP      *tcpproxy.Env
 	H2       h2.Options // what all connections that clients make have in common
@@ -57,7 +57,7 @@ type Options struct {
 	// HandshakeFailed is told of connections whose TLS handshake fails.
 	HandshakeFailed func(remote net.Addr, err error)
 	// Life is that of HBONE connections whose listener sets no limit.
-	Life program.ConnectionLife
+	Life compiled.ConnectionLife
 	// Latecomers is for how long clients may still come to a listener that is gone.
 	Latecomers time.Duration
 	// DrainTime is how long connections and tunnels may continue after a push has
@@ -100,7 +100,7 @@ func (s *Server) newID() uint64 { return s.lastID.Add(1) }
 // enter makes the inside of a CONNECT before it is answered. Envoy's answer to one that leads nowhere has two forms, and this is what
 // makes the difference: without sniffing the chain is picked at once and its absence is a 503; with sniffing the 200 comes first
 // and a reset follows.
-func (s *Server) enter(x *filter.Exchange, a *exchange.Admission, to *program.Dispatch) exchange.Inside {
+func (s *Server) enter(x *filter.Exchange, a *exchange.Admission, to *compiled.Dispatch) exchange.Inside {
 	if to.Refused != nil {
 		return nil // the exchange says why
 	}
@@ -150,13 +150,13 @@ type inner struct {
 	info      filter.Conn
 	listener  string
 	authority string
-	protocol  program.Sniffed
+	protocol  compiled.Sniffed
 	spoke     atomic.Bool         // the client has said something, or has left
 	conn      exchange.Connection // of HTTP
 
 	// What the CONNECT met; until Serve.
-	to   *program.Dispatch
-	leaf *program.ProtocolMatch
+	to   *compiled.Dispatch
+	leaf *compiled.ProtocolMatch
 
 	carriesHTTP bool // set before the first view is computed
 
@@ -181,7 +181,7 @@ func (c *inner) Serve(t message.Conn) {
 	if to.Inspects(port) && (leaf == nil || leaf.Chain == nil) {
 		o = sniff.Open(t, to.InspectTimeout)
 		if leaf != nil {
-			s.speakers.watch(s, c, leaf.ForProtocol(program.HTTP11))
+			s.speakers.watch(s, c, leaf.ForProtocol(compiled.HTTP11))
 		}
 		var err error
 		c.protocol, err = o.Protocol()
@@ -191,7 +191,7 @@ func (c *inner) Serve(t message.Conn) {
 			return
 		}
 	}
-	var chain *program.Chain
+	var chain *compiled.Chain
 	if leaf != nil {
 		chain = s.InForce.Load().Serving(leaf.ForProtocol(c.protocol))
 	}
@@ -229,7 +229,7 @@ func (c *inner) Serve(t message.Conn) {
 }
 
 // goesOn tells whether a connection whose inspection ended with an error is served all the same, as one that is neither HTTP nor TLS.
-func goesOn(err error, to *program.Dispatch) bool {
+func goesOn(err error, to *compiled.Dispatch) bool {
 	return to.ContinueOnTimeout && errors.Is(err, sniff.ErrLate)
 }
 
@@ -250,7 +250,7 @@ func (c *inner) hello(o *sniff.Opening) error {
 
 // denied tells whether a network filter refuses a connection, or somebody whom one has asked about it; nil: nobody does. The peer of t can end the
 // wait for the answer.
-func denied(t peer, chain *program.Chain, info *filter.Conn) *filter.Denial {
+func denied(t peer, chain *compiled.Chain, info *filter.Conn) *filter.Denial {
 	info.Authz, info.Questions = telemetry.Authz{}, nil
 	info.Metadata.Reset()
 	for _, f := range chain.Network {
@@ -281,7 +281,7 @@ type anybody struct{}
 
 func (anybody) OnReset(func(*message.ResetError)) {}
 
-func (s *Server) serveHTTP(t message.Conn, c *inner, chain *program.Chain, prefix []byte) {
+func (s *Server) serveHTTP(t message.Conn, c *inner, chain *compiled.Chain, prefix []byte) {
 	if d := denied(t, chain, &c.info); d != nil {
 		if d.Cause != failures.Unknown {
 			s.Failures.Diagnose(&diagnosis.Case{Record: recordOf(&c.info, time.Now()), Cause: d.Cause, Said: d.Why})
@@ -292,7 +292,7 @@ func (s *Server) serveHTTP(t message.Conn, c *inner, chain *program.Chain, prefi
 	}
 	c.info.Begun, c.conn.Conn = true, t
 	c.carriesHTTP, c.networkPlan = true, chain.NetworkPlan
-	if chain.HTTP.Codec == hcmv3.HttpConnectionManager_AUTO && c.protocol == program.NotSniffed && len(prefix) == 0 {
+	if chain.HTTP.Codec == hcmv3.HttpConnectionManager_AUTO && c.protocol == compiled.NotSniffed && len(prefix) == 0 {
 		s.speakers.watch(s, c, chain)
 		if c.awaitOrPark() {
 			return
@@ -303,13 +303,13 @@ func (s *Server) serveHTTP(t message.Conn, c *inner, chain *program.Chain, prefi
 
 // serveCodec finds out which version of HTTP the client speaks, and serves its requests.
 func (s *Server) serveCodec(c *inner, codec hcmv3.HttpConnectionManager_CodecType, prefix []byte) {
-	t, isH2 := c.conn.Conn, c.protocol == program.H2C
+	t, isH2 := c.conn.Conn, c.protocol == compiled.H2C
 	switch {
 	case codec == hcmv3.HttpConnectionManager_HTTP2:
 		isH2 = true
 	case codec == hcmv3.HttpConnectionManager_HTTP1:
 		isH2 = false
-	case c.protocol == program.NotSniffed:
+	case c.protocol == compiled.NotSniffed:
 		// codec_type AUTO on a port that is not sniffed: the HTTP codec itself looks for the preface.
 		buf := firstBytes.Get().(*[firstRead]byte)
 		defer firstBytes.Put(buf) // the codec has taken its bytes by then
@@ -359,7 +359,7 @@ func recordOf(in *filter.Conn, now time.Time) *telemetry.Record {
 }
 
 // logNoChain tells the listener's own log of a tunnel that leads nowhere, and the log of failures, unless that is nil.
-func logNoChain(in *filter.Conn, to *program.Dispatch, log *diagnosis.Log) {
+func logNoChain(in *filter.Conn, to *compiled.Dispatch, log *diagnosis.Log) {
 	r := recordOf(in, time.Now())
 	r.ResponseCodeDetails, r.NoChain = "filter_chain_not_found", true
 	r.Flags.Set(telemetry.FlagNoRouteFound)

@@ -1,4 +1,4 @@
-# These are held beside a real Envoy here. They also run in waypoint/filter/extauthz, against what came of them before: go test ./waypoint/filter/extauthz -update
+# These are held beside a real Envoy here. They also run in waypoint/filters/extauthz, against what came of them before: go test ./waypoint/filters/extauthz -update
 # rewrites that.
 #
 # What the service says, by the last part of a request's path. Of a name that is not here it says nothing: an error over gRPC, 500 over

@@ -10,8 +10,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/extend"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
-	"github.com/gowaypoint/gowaypoint/waypoint/fields"
-	"github.com/gowaypoint/gowaypoint/waypoint/filter/compressor/brotli"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/compressor/brotli"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
 // Result is what would become of the services of a waypoint.
@@ -69,10 +69,10 @@ func Check(d *Dump, extensions []extend.Extension) (*Result, error) {
 	}
 	refused := map[part]bool{}
 	for _, f := range findings {
-		if f.Class > fields.Inert {
+		if f.Class > xdsfields.Inert {
 			p := part{f.TypeURL, f.Name, f.Part}
-			refused[p] = refused[p] || f.Class == fields.Refused
-			add(cmp.Or(f.Part, f.Name), Finding{Refused: f.Class == fields.Refused, What: f.Path, Why: f.Why, Asked: asked(f.Path, d.asks[p])})
+			refused[p] = refused[p] || f.Class == xdsfields.Refused
+			add(cmp.Or(f.Part, f.Name), Finding{Refused: f.Class == xdsfields.Refused, What: f.Path, Why: f.Why, Asked: asked(f.Path, d.asks[p])})
 		}
 	}
 	for _, r := range report.Behind {

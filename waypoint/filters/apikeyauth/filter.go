@@ -1,0 +1,155 @@
+// Package apikeyauth asks for a key that a client has been given.
+//
+// What it does: looks for the key in headers, query parameters and cookies, in the configured order, and answers 401 to a request without one that is known, or 403 where the
+// route is for other clients.
+//
+// Configured by: envoy.extensions.filters.http.api_key_auth.v3.ApiKeyAuth, and ApiKeyAuthPerRoute at routes: all fields. Refuses: a key that is there twice, a source that
+// names no place.
+//
+// Writes: the client's name into the header that forwarding names, and takes the key off the request if that is wanted; counters http.<prefix>.api_key_auth.*.
+//
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+package apikeyauth
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+
+	keyv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/api_key_auth/v3"
+)
+
+// HTTP returns the compiler.
+func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
+	out := filter.Counting(func(base string, name filter.Named, c *keyv3.ApiKeyAuth) (filter.HTTP, error) {
+		s, err := compile(c.GetCredentials(), c.GetKeySources(), c.GetForwarding())
+		counter := func(what string) *metrics.Counter { return stats.EnvoyCounter(base + "api_key_auth." + what) }
+		return &httpFilter{name, s, counter("allowed"), counter("unauthorized"), counter("forbidden")}, err
+	})
+	return filter.WithRoutes(out, func(c *keyv3.ApiKeyAuthPerRoute) (any, error) {
+		s, err := compile(c.GetCredentials(), c.GetKeySources(), c.GetForwarding())
+		s.only = c.GetAllowedClients()
+		return s, err
+	})
+}
+
+// settings are those of the filter, or what a route puts in their place: nil is nothing.
+type settings struct {
+	clients map[[sha256.Size]byte]string // names by their keys' hashes: how long a look takes tells nothing of the keys
+	places  []*keyv3.KeySource
+	forward *keyv3.Forwarding
+	only    []string // clients that the route is for; none: all
+}
+
+func compile(credentials []*keyv3.Credential, places []*keyv3.KeySource, forward *keyv3.Forwarding) (*settings, error) {
+	s := &settings{places: places, forward: forward}
+	for i, p := range s.places {
+		if p.GetHeader() == "" && p.GetQuery() == "" && p.GetCookie() == "" {
+			return s, fmt.Errorf("key_sources[%d]: header, query or cookie is required", i)
+		}
+	}
+	if h := strings.ToLower(s.forward.GetHeader()); h != "" && !callout.Sendable(h, "") {
+		return s, fmt.Errorf("forwarding.header: header %q cannot be set", h)
+	}
+	for _, k := range credentials {
+		if s.clients == nil {
+			s.clients = map[[sha256.Size]byte]string{}
+		}
+		sum := sha256.Sum256([]byte(k.GetKey()))
+		if _, twice := s.clients[sum]; twice {
+			return s, errors.New("credentials: duplicate key")
+		}
+		s.clients[sum] = k.GetClient()
+	}
+	return s, nil
+}
+
+type httpFilter struct {
+	filter.Named
+	settings                         *settings
+	allowed, unauthorized, forbidden *metrics.Counter
+}
+
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+	s := *f.settings
+	if here, ok := x.PerRoute(f.Name()).(*settings); ok {
+		if s.only = here.only; here.clients != nil {
+			s.clients = here.clients
+		}
+		if here.places != nil {
+			s.places = here.places
+		}
+		s.forward = cmp.Or(here.forward, s.forward)
+	}
+	key := ""
+	for i := 0; i < len(s.places) && key == ""; i++ {
+		key = find(x.Request, s.places[i])
+	}
+	client, known := s.clients[sha256.Sum256([]byte(key))]
+	switch {
+	case len(s.places) == 0:
+		return f.deny(x, "missing_key_sources")
+	case len(s.clients) == 0:
+		return f.deny(x, "missing_credentials")
+	case key == "":
+		return f.deny(x, "missing_api_key")
+	case !known:
+		return f.deny(x, "unknown_api_key")
+	case len(s.only) > 0 && !slices.Contains(s.only, client):
+		f.forbidden.Inc()
+		return x.Reply(filter.Reply{
+			Status: http.StatusForbidden, Body: "Client is forbidden.", Details: "client_not_allowed", Cause: failures.BadRequest, Why: fmt.Sprintf("client %q is not allowed on this route", client),
+		})
+	}
+	f.allowed.Inc()
+	if s.forward.GetHideCredentials() {
+		for _, p := range s.places {
+			hide(x.Request, p)
+		}
+	}
+	if h := s.forward.GetHeader(); h != "" {
+		x.Request.Fields.SetName(strings.ToLower(h), client)
+	}
+	return filter.Continue
+}
+
+func (f *httpFilter) deny(x *filter.Exchange, details string) filter.Action {
+	f.unauthorized.Inc()
+	return x.Reply(filter.Reply{
+		Status: http.StatusUnauthorized, Body: "Client authentication failed.", Details: details, Cause: failures.BadRequest, Why: strings.ReplaceAll(details, "_", " "),
+	})
+}
+
+func find(h *message.Head, at *keyv3.KeySource) (key string) {
+	switch {
+	case at.GetHeader() != "":
+		key, _ = h.Get(strings.ToLower(at.GetHeader()))
+		key = strings.TrimPrefix(key, "Bearer ")
+	case at.GetQuery() != "":
+		key, _, _ = h.Parameter(at.GetQuery(), message.Decoded)
+	default:
+		key, _, _ = h.Cookie(at.GetCookie())
+	}
+	return key
+}
+
+func hide(h *message.Head, at *keyv3.KeySource) {
+	switch {
+	case at.GetHeader() != "":
+		h.Fields.DelName(strings.ToLower(at.GetHeader()))
+	case at.GetQuery() != "":
+		h.DelParameter(at.GetQuery())
+	default:
+		h.DelCookie(at.GetCookie())
+	}
+}

@@ -1,0 +1,157 @@
+// Package builtin lists the filters that this program has.
+//
+// They are found by the type of their configuration, never by their name: a name is what the control plane likes it to be, and
+// several filters of a chain may have the same one. Only per-route configuration goes by name, as xDS has it.
+//
+// What is not in the list makes the chain that holds it refuse everybody, so the list is also what can fail open: a filter
+// belongs here only when it does what its configuration says. Not here, on purpose, until they are:
+//
+//   - redis_proxy, mysql_proxy and other filters that change what the backend gets.
+//
+// What cannot deny and is not here, such as a cache, is named in fields/fields.txt: its chain works without it.
+//
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+package builtin
+
+import (
+	"io"
+	"log/slog"
+	"net/netip"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/format"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/adaptiveconcurrency"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/admissioncontrol"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/apikeyauth"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/basicauth"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/bodysizelimit"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/buffer"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/compressor"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/connectionlimit"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/cors"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/csrf"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/decompressor"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/deps"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/extauthz"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/extproc"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/fault"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/grpcjson"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/grpcstats"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/grpcweb"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/headermutation"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/headertometadata"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/iptagging"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/jsontometadata"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/jwtauthn"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/localratelimit"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/mongo"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/peermetadata"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/ratelimit"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/rbac"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/setfilterstate"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/setmetadata"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/stats"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/wasm"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+)
+
+// Dependencies are what filters need of the rest of the program. Stats, Mesh and Peer are required.
+type Dependencies struct {
+	// Stats and Mesh take the counters: Envoy's and Istio's.
+	Stats *metrics.Stats
+	Mesh  *metrics.Mesh
+	// Peer finds the workload that has an address, nil if none is known; see peermetadata.Options.
+	Peer func(netip.Addr) *telemetry.Peer
+	// Network is the name of this proxy's network.
+	Network string
+	// Baggage is what this proxy says of itself; see peermetadata.Baggage.
+	Baggage string
+	// Audit takes the lines of audit loggers; see rbac.Options.
+	Audit io.Writer
+	// Decisions and Denials are told what policy decides; see rbac.Options.
+	Decisions *metrics.Decisions
+	Denials   *rbac.Denials
+	// Format is what format strings take from the process.
+	Format format.Options
+	// Clusters lead to the services that filters ask; Node is what these know us by (node.cluster). Services is told which of these fail, and Log gets
+	// lines of scripts.
+	Clusters *cluster.Manager
+	Node     string
+	Services *callout.Services
+	Log      *slog.Logger
+	// Budget limits the memory that filters hold; see proxy.Parts.
+	Budget *h2.Budget
+	// Plugins is what Wasm plugins take from the process beyond what is here.
+	Plugins wasm.Options
+	// Compression are the compressor's libraries beside gzip and zstd; see compressor.Options.
+	Compression map[string]compressor.Library
+}
+
+func (d *Dependencies) plugins() wasm.Options {
+	o := d.Plugins
+	o.Stats, o.Clusters, o.CEL, o.Log = d.Stats, d.Clusters, d.Format.CEL, d.Log
+	o.Budget = d.Budget
+	return o
+}
+
+// Registry returns the list.
+func Registry(d Dependencies) filter.Registry {
+	policy := rbac.Options{Stats: d.Stats, Audit: d.Audit, Decisions: d.Decisions, Denials: d.Denials}
+	parts := deps.Parts{
+		Stats: d.Stats, Routes: route.Options{Format: d.Format, Node: d.Node}, Clusters: d.Clusters, Services: d.Services,
+		Decisions: d.Decisions, Denials: d.Denials, Budget: d.Budget, Log: d.Log,
+	}
+	peers := peermetadata.Options{Peer: d.Peer, Network: d.Network, Baggage: d.Baggage}
+	decompression := decompressor.Options{Stats: d.Stats, Budget: d.Budget, Libraries: d.Compression}
+	return filter.Registry{
+		HTTP: map[string]filter.Compiler[filter.HTTP]{
+			"envoy.extensions.filters.http.rbac.v3.RBAC":                                rbac.HTTP(policy),
+			"envoy.extensions.filters.http.set_filter_state.v3.Config":                  setfilterstate.HTTP(d.Format),
+			"io.istio.http.peer_metadata.Config":                                        peermetadata.HTTP(peers),
+			"envoy.extensions.filters.http.grpc_stats.v3.FilterConfig":                  grpcstats.HTTP(),
+			"envoy.extensions.filters.http.grpc_web.v3.GrpcWeb":                         grpcweb.HTTP(),
+			"envoy.extensions.filters.http.grpc_json_transcoder.v3.GrpcJsonTranscoder":  grpcjson.HTTP(),
+			"envoy.extensions.filters.http.compressor.v3.Compressor":                    compressor.HTTP(compressor.Options{Stats: d.Stats, Libraries: d.Compression}),
+			"envoy.extensions.filters.http.decompressor.v3.Decompressor":                decompressor.HTTP(decompression),
+			"envoy.extensions.filters.http.fault.v3.HTTPFault":                          fault.HTTP(d.Stats),
+			"envoy.extensions.filters.http.cors.v3.Cors":                                cors.HTTP(d.Stats),
+			"envoy.extensions.filters.http.header_mutation.v3.HeaderMutation":           headermutation.HTTP(d.Format),
+			"envoy.extensions.filters.http.header_to_metadata.v3.Config":                headertometadata.HTTP(),
+			"envoy.extensions.filters.http.buffer.v3.Buffer":                            buffer.HTTP(),
+			"envoy.extensions.filters.http.body_size_limit.v3.BodySizeLimit":            bodysizelimit.HTTP(),
+			"envoy.extensions.filters.http.basic_auth.v3.BasicAuth":                     basicauth.HTTP(d.Stats),
+			"envoy.extensions.filters.http.api_key_auth.v3.ApiKeyAuth":                  apikeyauth.HTTP(d.Stats),
+			"envoy.extensions.filters.http.csrf.v3.CsrfPolicy":                          csrf.HTTP(d.Stats),
+			"envoy.extensions.filters.http.set_metadata.v3.Config":                      setmetadata.HTTP(d.Stats),
+			"envoy.extensions.filters.http.json_to_metadata.v3.JsonToMetadata":          jsontometadata.HTTP(d.Stats),
+			"envoy.extensions.filters.http.ip_tagging.v3.IPTagging":                     iptagging.HTTP(d.Stats),
+			"envoy.extensions.filters.http.lua.v3.Lua":                                  lua.HTTP(parts),
+			"envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit":           localratelimit.HTTP(parts),
+			"envoy.extensions.filters.http.ratelimit.v3.RateLimit":                      ratelimit.HTTP(parts),
+			"envoy.extensions.filters.http.ext_authz.v3.ExtAuthz":                       extauthz.HTTP(parts),
+			"envoy.extensions.filters.http.admission_control.v3.AdmissionControl":       admissioncontrol.HTTP(d.Stats),
+			"envoy.extensions.filters.http.adaptive_concurrency.v3.AdaptiveConcurrency": adaptiveconcurrency.HTTP(d.Stats),
+			"envoy.extensions.filters.http.ext_proc.v3.ExternalProcessor":               extproc.HTTP(parts),
+			"envoy.extensions.filters.http.wasm.v3.Wasm":                                wasm.HTTP(d.plugins()),
+			"envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication":              jwtauthn.HTTP(parts),
+			"stats.PluginConfig": stats.HTTP(d.Mesh),
+		},
+		Network: map[string]filter.Compiler[filter.Network]{
+			"envoy.extensions.filters.network.rbac.v3.RBAC":                        rbac.Network(policy),
+			"envoy.extensions.filters.network.ext_authz.v3.ExtAuthz":               extauthz.Network(parts),
+			"envoy.extensions.filters.network.local_ratelimit.v3.LocalRateLimit":   localratelimit.Network(d.Stats),
+			"envoy.extensions.filters.network.connection_limit.v3.ConnectionLimit": connectionlimit.Network(d.Stats),
+			"envoy.extensions.filters.network.set_filter_state.v3.Config":          setfilterstate.Network(d.Format),
+			"envoy.tcp.metadataexchange.config.MetadataExchange":                   peermetadata.MetadataExchange(peers),
+			"envoy.extensions.filters.network.wasm.v3.Wasm":                        wasm.Network(),
+			"stats.PluginConfig": stats.Network(d.Mesh),
+			"envoy.extensions.filters.network.mongo_proxy.v3.MongoProxy": mongo.Network(),
+		},
+	}
+}

@@ -1,0 +1,204 @@
+// Package callerlimit implements the built-in rate limit filter, which a
+// WasmPlugin selects with the URL oci://gowaypoint.invalid/ratelimit.
+//
+// It is an ordinary [extend.Filter]: package extend decodes and validates its
+// configuration, calls its hook and sends its reply. It reaches into the proxy
+// only to evaluate match conditions exactly as an AuthorizationPolicy does, and
+// to read the Service and the JWT claims of a request.
+//
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+package callerlimit
+
+import (
+	"fmt"
+	"hash/maphash"
+	"log/slog"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/extension"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/rbac"
+)
+
+// Name is the name of the extension in a WasmPlugin's URL.
+const Name = "ratelimit"
+
+// A Registry holds the buckets and counters of all rate limit plugins. State is
+// kept while some configuration uses it, so it survives pushes. A Registry is
+// safe for concurrent use.
+type Registry struct {
+	events *eventlog.Log
+	start  time.Time
+	seed   maphash.Seed // random, so that a client cannot construct colliding keys
+
+	locks    filter.Shared[string, sync.Mutex]
+	tables   filter.Shared[tableKey, table]
+	counters filter.Shared[Series, atomic.Uint64]
+}
+
+// A tableKey identifies the buckets of one limit across pushes.
+type tableKey struct {
+	plugin, definition string
+	occurrence         int // tells apart identical limits of one plugin
+}
+
+// A Series identifies the counter of one limit.
+type Series struct {
+	Plugin, Limit string
+	DryRun        bool
+}
+
+// NewRegistry returns a registry that logs dry runs to events.
+func NewRegistry(events *eventlog.Log) *Registry {
+	return &Registry{events: events, start: time.Now(), seed: maphash.MakeSeed()}
+}
+
+// Exceeded yields the number of requests that have exceeded each active limit.
+func (r *Registry) Exceeded(yield func(Series, uint64) bool) {
+	for series, n := range r.counters.All {
+		if !yield(series, n.Load()) {
+			return
+		}
+	}
+}
+
+// Extension returns the filter for a WasmPlugin. plugin is NAMESPACE.NAME, as
+// istiod spells it.
+func (r *Registry) Extension(plugin string) extend.Extension {
+	return extend.Filter(Name, func(c Config) extend.Hooks {
+		namespace, _, _ := strings.Cut(plugin, ".")
+		limits, _ := c.compile(namespace) // Validate has succeeded.
+		l := &limiter{registry: r, plugin: plugin, limits: limits, mu: getOrCreate(&r.locks, plugin)}
+		seen := map[string]int{}
+		for _, limit := range limits {
+			limit.table = getOrCreate(&r.tables, tableKey{plugin, limit.definition, seen[limit.definition]})
+			limit.exceeded = getOrCreate(&r.counters, Series{plugin, limit.name, limit.dryRun})
+			seen[limit.definition]++
+		}
+		return extend.Hooks{Request: l.request}
+	})
+}
+
+func getOrCreate[K comparable, V any](s *filter.Shared[K, V], key K) *V {
+	v, _ := s.Get(key, func() (*V, error) { return new(V), nil })
+	return v
+}
+
+// A limiter enforces one version of a plugin's configuration.
+type limiter struct {
+	registry *Registry
+	plugin   string
+	limits   []*limit
+	// mu guards the tables of all versions of the plugin. One lock makes a request
+	// take a token from all of its limits or from none.
+	mu *sync.Mutex
+}
+
+// A charge is a request's claim on one limit.
+type charge struct {
+	limit *limit
+	key   bucketKey
+	wait  time.Duration // until the bucket has a token; zero if it has one now
+}
+
+func (l *limiter) request(r *extend.Request) *extend.Reply {
+	x := extension.Unwrap(r)
+	// istiod names a chain "inbound-vip|PORT|PROTOCOL|HOST". All ports share buckets.
+	service := x.Record.FilterChain[strings.LastIndexByte(x.Record.FilterChain, '|')+1:]
+	owner := l.hash(service, x.Record.PeerPrincipal, "")
+
+	var storage [maxLimits]charge
+	charges := storage[:0]
+	for _, limit := range l.limits {
+		if limit.match != nil && !rbac.Allows(limit.match, x) {
+			continue
+		}
+		key := bucketKey{id: owner, owner: owner} // A request without a value is limited by client.
+		if scope, value, ok := limit.per.value(r); ok {
+			key.id = l.hash(service, scope, value)
+		}
+		charges = append(charges, charge{limit: limit, key: key})
+	}
+	longest := l.take(charges)
+	for _, c := range charges {
+		if c.wait > 0 && (longest == nil || !c.limit.dryRun) {
+			c.limit.exceeded.Add(1)
+			if c.limit.dryRun {
+				l.logDryRun(c.limit, r, service)
+			}
+		}
+	}
+	if longest == nil {
+		return nil
+	}
+	seconds := (longest.wait + time.Second - 1) / time.Second
+	return &extend.Reply{
+		Status: http.StatusTooManyRequests, Body: "rate limit exceeded", RateLimited: true,
+		Header: http.Header{"Retry-After": {strconv.FormatInt(int64(seconds), 10)}},
+		Why:    l.describe(longest.limit, r),
+	}
+}
+
+func (l *limiter) hash(service, scope, value string) uint64 {
+	return maphash.Comparable(l.registry.seed, [3]string{service, scope, value})
+}
+
+// take sets the wait of each charge. If an enforced limit has no token, it takes
+// nothing and returns the enforced charge with the longest wait. Otherwise it
+// takes the tokens and returns nil.
+//
+// Dry runs behave among themselves as if they were enforced: if one has no token,
+// none of them is charged.
+func (l *limiter) take(charges []charge) (longest *charge) {
+	if len(charges) == 0 {
+		return nil
+	}
+	now := time.Since(l.registry.start)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	dryRunExceeded := false
+	for i := range charges {
+		c := &charges[i]
+		c.key, c.wait = c.limit.table.check(c.key, c.limit.rate, now)
+		switch {
+		case c.wait == 0:
+		case c.limit.dryRun:
+			dryRunExceeded = true
+		case longest == nil || c.wait > longest.wait:
+			longest = c
+		}
+	}
+	for _, c := range charges {
+		if longest == nil && (!c.limit.dryRun || !dryRunExceeded) {
+			c.limit.table.take(c.key, c.limit.rate, now)
+		}
+	}
+	return longest
+}
+
+// describe names the limit and the caller for the log and the admin UI.
+func (l *limiter) describe(limit *limit, r *extend.Request) string {
+	return fmt.Sprintf("%s exceeded the rate limit %s (%s) of WasmPlugin %s", limit.per.caller(r), limit.name, limit.summary, l.plugin)
+}
+
+func (l *limiter) logDryRun(limit *limit, r *extend.Request, service string) {
+	kind := eventlog.Kind{What: "rate limit dry run", Where: service, Route: l.plugin + " " + limit.name}
+	if example := l.registry.events.Count(kind); example != nil {
+		example.Show(dryRunEvent{strings.Clone(service), l.describe(limit, r)})
+	}
+}
+
+type dryRunEvent struct{ service, reason string }
+
+// Line implements [eventlog.Event].
+func (e dryRunEvent) Line() (slog.Level, string, []slog.Attr) {
+	return slog.LevelInfo, "request would be rejected by a dry-run rate limit",
+		[]slog.Attr{slog.String("service", e.service), slog.String("reason", e.reason)}
+}

@@ -1,0 +1,302 @@
+package callerlimit
+
+import (
+	"fmt"
+	"log/slog"
+	"maps"
+	"runtime"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/protobuf/types/known/structpb"
+	"sigs.k8s.io/yaml"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/extension"
+)
+
+func compile(r *Registry, config string) (filter.HTTP, error) {
+	text, err := yaml.YAMLToJSON([]byte(config))
+	if err != nil {
+		return nil, err
+	}
+	return extension.New("limits", Name, r.Extension("shop.limits"), text, slog.New(slog.DiscardHandler))
+}
+
+func mustCompile(t testing.TB, r *Registry, config string) filter.HTTP {
+	t.Helper()
+	f, err := compile(r, config)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return f
+}
+
+func newRegistry() *Registry { return NewRegistry(eventlog.New(nil)) }
+
+// newRequest builds a request from words: POST, /PATH, as=NAMESPACE/ACCOUNT,
+// to=SERVICE, port=N, user=HEADER and jwt=ISSUER/SUBJECT.
+func newRequest(words string) *filter.Exchange {
+	method, path, values := "GET", "/", map[string]string{"as": "web/front", "to": "cart", "port": "80"}
+	for word := range strings.FieldsSeq(words) {
+		if key, value, ok := strings.Cut(word, "="); ok {
+			values[key] = value
+		} else if word[0] == '/' {
+			path = word
+		} else {
+			method = word
+		}
+	}
+	x := filtertest.New(method, path)
+	if user, ok := values["user"]; ok {
+		x.Request.Fields.SetName("x-user", user)
+		x.Request.Fields.SetName("x-api-key", user)
+	}
+	x.Record.PeerPrincipal = "spiffe://cluster.local/ns/" + strings.Replace(values["as"], "/", "/sa/", 1)
+	x.Conn.State.Set(filter.PeerPrincipalKey, x.Record.PeerPrincipal, filter.NotShared)
+	x.Record.FilterChain = "inbound-vip|" + values["port"] + "|http|" + values["to"]
+	if issuer, subject, ok := strings.Cut(values["jwt"], "/"); ok {
+		claims, _ := structpb.NewValue(map[string]any{"iss": issuer, "sub": subject, "org": map[string]any{"id": len(subject)}})
+		x.Metadata.Set("envoy.filters.http.jwt_authn", "payload", claims)
+	}
+	return x
+}
+
+// send returns "ok", or the Retry-After header of the rejection.
+func send(f filter.HTTP, words string) string {
+	x := newRequest(words)
+	if f.Request(x) == filter.Continue {
+		return "ok"
+	}
+	return x.TakeReply().Headers[1]
+}
+
+// Each step is "REQUEST => RESULT", "wait DURATION" or "push CONFIG".
+func TestLimits(t *testing.T) {
+	for name, steps := range map[string][]string{
+		"the burst defaults to the count": {"push limits: [{rate: 2/m}]",
+			"=> ok", "as=other/client => ok", "=> 30", "wait 29s", "=> 1", "wait 1s", "=> ok", "=> 30"},
+		"tokens do not accumulate beyond the burst": {"push limits: [{rate: 100/10m, burst: 2}]",
+			"wait 24h", "=> ok", "=> ok", "=> 6"},
+		"each Service has its own bucket, shared by its ports": {"push limits: [{rate: 1/h}]",
+			"=> ok", "port=81 => 3600", "to=stock => ok"},
+		"per client": {"push limits: [{rate: 1/s, per: client}]",
+			"=> ok", "=> 1", "as=web/back => ok"},
+		"per namespace": {"push limits: [{rate: 1/s, per: Namespace}]",
+			"=> ok", "as=web/back => 1", "as=web2/front => ok"},
+		"per header, or per client without it": {`push limits: [{rate: 1/s, per: "header:X-User"}]`,
+			"user=ann => ok", "user=ann as=web/back => 1", "user=bob => ok", "=> ok", "user= => 1", "as=web/back => ok"},
+		"a header value cannot select a client's bucket": {`push limits: [{rate: 1/s, per: "header:x-user"}]`,
+			"as=web/back user=spiffe://cluster.local/ns/web/sa/front => ok", "=> ok"},
+		"per claim and issuer": {`push limits: [{rate: 1/s, per: "claim:sub"}]`,
+			"jwt=a/ann => ok", "jwt=a/ann as=web/back => 1", "jwt=b/ann => ok", "=> ok", "=> 1"},
+		"per nested claim": {`push limits: [{rate: 1/s, per: "claim:[org][id]"}]`,
+			"jwt=a/ann => ok", "jwt=a/bob => 1", "jwt=a/carol => ok"},
+		"operation": {"push limits: [{rate: 1/s, methods: [POST], paths: [/checkout*]}]",
+			"POST /checkout => ok", "POST /checkout/now?a => 1", "/checkout => ok", "POST /cart => ok"},
+		"source": {"push limits: [{rate: 1/s, notServiceAccounts: [web/front, job]}]",
+			"as=a/b => ok", "as=c/d => 1", "=> ok", "as=shop/job => ok"},
+		"conditions": {`push limits: [{rate: 1/s, when: [{key: "request.auth.claims[sub]", values: [ann]}]}]`,
+			"jwt=a/ann => ok", "jwt=a/ann => 1", "jwt=a/bob => ok"},
+		"a rejected request takes nothing from other limits": {"push limits: [{rate: 2/h}, {rate: 1/m, per: client}]",
+			"=> ok", "=> 60", "=> 60", "as=web/back => ok", "=> 1800"},
+		"identical limits do not share a bucket": {"push limits: [{rate: 2/h}, {rate: 2/h}]",
+			"=> ok", "=> ok", "=> 1800"},
+		"a dry run allows requests, which other limits count": {"push limits: [{rate: 1/h, dryRun: true}, {rate: 3/h}]",
+			"=> ok", "=> ok", "=> ok", "=> 1200"},
+		"a dry run keeps its tokens when it is enforced": {"push {dryRun: true, limits: [{rate: 1/h}]}",
+			"=> ok", "=> ok", "push limits: [{rate: 1/h}]", "=> 3600"},
+		"a push keeps the buckets of unchanged limits": {"push limits: [{rate: 1/h, per: client}]",
+			"=> ok", "push limits: [{rate: 5/s}, {name: a, rate: 1/hour, per: client}]", "=> 3600",
+			"push limits: [{rate: 2/h, per: client}]", "=> ok"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRegistry()
+				var f filter.HTTP
+				for i, step := range steps {
+					if config, ok := strings.CutPrefix(step, "push "); ok {
+						next := mustCompile(t, r, config)
+						runtime.KeepAlive(f) // The proxy serves the old version during a compilation.
+						f = next
+					} else if text, ok := strings.CutPrefix(step, "wait "); ok {
+						d, _ := time.ParseDuration(text)
+						time.Sleep(d)
+					} else if words, want, _ := strings.Cut(step, "=> "); send(f, words) != want {
+						t.Fatalf("step %d (%s) has another result", i, step)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestRejection(t *testing.T) {
+	const client = "spiffe://cluster.local/ns/web/sa/front"
+	for config, want := range map[string]string{
+		`{rate: 1/h}`: client + " exceeded the rate limit limits[0] (1/h) of WasmPlugin shop.limits",
+		`{name: users, rate: 1/h, per: "header:x-user"}`: client +
+			` with header x-user "ann" exceeded the rate limit users (1/h per header x-user) of WasmPlugin shop.limits`,
+		`{rate: 1/h, per: "header:x-api-key"}`: client + " exceeded the rate limit limits[0] (1/h per header x-api-key) of WasmPlugin shop.limits",
+	} {
+		f, x := mustCompile(t, newRegistry(), "limits: ["+config+"]"), newRequest("user=ann")
+		f.Request(x)
+		f.Request(x)
+		r := x.TakeReply()
+		code, _ := r.GRPC.Code()
+		if r.Status != 429 || code != 8 || r.Flag != telemetry.FlagRateLimited || r.Cause != failures.RateLimited || r.Why != want {
+			t.Errorf("%s: got %+v, want the reason %q", config, r, want)
+		}
+	}
+}
+
+func TestCountersAndDryRunLog(t *testing.T) {
+	r := newRegistry()
+	f := mustCompile(t, r, "limits: [{name: trial, rate: 1/h, dryRun: true}, {rate: 3/h}, {rate: 9/h}]")
+	for range 4 {
+		send(f, "")
+	}
+	want := map[Series]uint64{
+		{"shop.limits", "trial", true}: 2, {"shop.limits", "limits[1]", false}: 1, {"shop.limits", "limits[2]", false}: 0,
+	}
+	if got := maps.Collect(r.Exceeded); !maps.Equal(got, want) {
+		t.Errorf("got the counters %v, want %v", got, want)
+	}
+	if all := r.events.All(); len(all) != 1 || all[0].Count != 2 || !strings.Contains(fmt.Sprint(all[0].Event), "sa/front exceeded the rate limit trial") {
+		t.Errorf("got the events %+v", all)
+	}
+	runtime.KeepAlive(f)
+}
+
+func TestInvalidConfigNamesTheField(t *testing.T) {
+	for config, want := range map[string]string{
+		`{}`:                                   "limits: must have",
+		`limit: []`:                            `"limit"`,
+		`limits: [{}]`:                         "limits[0].rate: a value",
+		`limits: [{rate: 1/s}, {rate: "50"}]`:  `limits[1].rate: invalid value "50"`,
+		`limits: [{rate: 50}]`:                 "rate",
+		`limits: [{rate: 0/s}]`:                "limits[0].rate",
+		`limits: [{rate: NaN/s}]`:              "limits[0].rate",
+		`limits: [{rate: Inf/s}]`:              "limits[0].rate",
+		`limits: [{rate: 1e-30/s}]`:            "limits[0].rate",
+		`limits: [{rate: 1/s, burst: 0}]`:      "limits[0].burst",
+		`limits: [{rate: 1/s, burst: 1.5}]`:    "limits[0].burst",
+		`limits: [{rate: 1/s, burst: 1e+30}]`:  "limits[0].burst",
+		`limits: [{rate: 1/s, per: user}]`:     "limits[0].per",
+		`limits: [{rate: 1/s, per: "claim:"}]`: "limits[0].per",
+		`limits: [{rate: 1/s, method: [GET]}]`: `"method"`,
+		`limits: [{rate: 1/s, ports: [http]}]`: "limits[0].ports",
+		`limits: [{rate: 1/s, ipBlocks: [x]}]`: "limits[0].ipBlocks",
+
+		`limits: [{rate: 1/s, when: [{key: a, values: [b]}]}]`: "limits[0].when[0]",
+		`limits: [{name: a, rate: 1/s}, {name: a, rate: 2/s}]`: "limits[1].name",
+	} {
+		if _, err := compile(newRegistry(), config); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got the error %v, want one with %q", config, err, want)
+		}
+	}
+}
+
+// Requests run on the old and the new version of the filter during a push.
+func TestPushDuringTraffic(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRegistry()
+		first := mustCompile(t, r, "limits: [{rate: 100/s}]")
+		var allowed atomic.Int64
+		var clients sync.WaitGroup
+		for i := range 8 {
+			f := mustCompile(t, r, fmt.Sprintf("limits: [{rate: %d/s}, {rate: 100/s}]", 1000+i))
+			clients.Go(func() {
+				for range 100 {
+					if send(f, "") == "ok" {
+						allowed.Add(1)
+					}
+				}
+			})
+		}
+		if clients.Wait(); allowed.Load() != 100 || send(first, "") == "ok" {
+			t.Errorf("%d requests were allowed, want 100", allowed.Load())
+		}
+	})
+}
+
+func TestInventedKeys(t *testing.T) {
+	heap := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	keys := 1_000_000
+	if testing.Short() {
+		keys = 2 * maxBuckets
+	}
+	for total, want := range map[string]int{"1000000/s": maxBuckets / 2, "100/h": 99} {
+		synctest.Test(t, func(t *testing.T) {
+			f := mustCompile(t, newRegistry(), `limits: [{rate: `+total+`}, {rate: 1/m, per: "header:x-user"}]`)
+			send(f, "user=ann")
+			before, allowed, x := heap(), 0, newRequest("as=other/inventor")
+			for i := range keys {
+				x.Request.Fields.SetName("x-user", strconv.Itoa(i))
+				if f.Request(x) == filter.Continue {
+					allowed++
+				}
+				x.TakeReply()
+			}
+			if grown := heap() - before; allowed < want || allowed > want+1 || grown > 2<<20 {
+				t.Errorf("total %s: %d requests were allowed and the heap grew by %d bytes, want %d and at most 2 MiB", total, allowed, grown, want)
+			}
+			if send(f, "user=ann") == "ok" {
+				t.Error("another client's bucket was evicted")
+			}
+			if total == "100/h" {
+				return
+			}
+			if send(f, "user=bob") != "ok" || send(f, "user=carol") != "ok" {
+				t.Error("another client got no new buckets")
+			}
+			time.Sleep(time.Minute)
+			if send(f, "as=other/inventor user=x") != "ok" || send(f, "as=other/inventor user=y") != "ok" {
+				t.Error("full buckets were not released")
+			}
+		})
+	}
+}
+
+// With more clients than slots, the remaining ones share the spare bucket.
+func TestFullTable(t *testing.T) {
+	var buckets table
+	r, allowed := rate{interval: time.Hour, burst: 1}, 0
+	for client := uint64(1); client <= 2*maxBuckets; client++ {
+		if key, wait := buckets.check(bucketKey{client, client}, r, 0); wait == 0 {
+			buckets.take(key, r, 0)
+			allowed++
+		}
+	}
+	if allowed != maxBuckets+1 || len(buckets.buckets) != maxBuckets {
+		t.Errorf("%d requests were allowed with %d buckets", allowed, len(buckets.buckets))
+	}
+}
+
+func BenchmarkAllowed(b *testing.B) {
+	f := mustCompile(b, newRegistry(), `limits:
+- {rate: 1000000/s, burst: 1000000000}
+- {rate: 1000000/s, burst: 1000000000, per: client}
+- {rate: 5/m, per: "header:x-user", methods: [POST], paths: [/checkout]}`)
+	x := newRequest("user=ann")
+	b.ReportAllocs()
+	for b.Loop() {
+		if f.Request(x) != filter.Continue {
+			b.Fatal("the request was rejected")
+		}
+	}
+}

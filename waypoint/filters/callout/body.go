@@ -1,0 +1,61 @@
+package callout
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+)
+
+// WholeBody buffers the body of the message that the filter is processing, up
+// to x.BodyLimit. The bytes belong to the exchange, as with ReadBody. reader
+// names the filter for the log, for example "a Lua script".
+//
+// If the action is not Continue, the request has failed: Request must return
+// the action, and Response must return. A body above the limit gets the reply
+// of BodyTooLarge.
+func WholeBody(x *filter.Exchange, reader string) ([]byte, filter.Action) {
+	limit := x.BodyLimit()
+	body, complete, err := x.ReadBody(limit + 1)
+	switch {
+	case err != nil:
+		return nil, ReadFailed(x, err)
+	case !complete || len(body) > limit:
+		return nil, x.Reply(BodyTooLarge(x.Response != nil, limit, reader))
+	}
+	return body, filter.Continue
+}
+
+// ReadFailed ends a request after ReadBody has returned err.
+func ReadFailed(x *filter.Exchange, err error) filter.Action {
+	if errors.Is(err, filter.ErrNoMemory) && x.Response != nil { // For a request, the exchange replies.
+		return x.Reply(NoMemory(err.Error()))
+	}
+	return filter.Abandon
+}
+
+// BodyTooLarge returns Envoy's reply for a body that exceeds the buffer limit:
+// 413 for a request body, and 500 for a response body.
+func BodyTooLarge(response bool, limit int, reader string) filter.Reply {
+	const format = "%s needs the whole %s body, which exceeds the buffer limit of %d bytes " +
+		"(per_connection_buffer_limit_bytes or the buffer filter)"
+	if !response {
+		return TooLong(fmt.Sprintf(format, reader, "request", limit))
+	}
+	return filter.Reply{
+		Status: http.StatusInternalServerError, Body: "Internal Server Error", Details: "response_payload_too_large",
+		Cause: failures.FilterFailed, Why: fmt.Sprintf(format, reader, "response", limit),
+	}
+}
+
+// NoMemory returns the reply for a request that does not fit into the memory
+// budget. why is for the log.
+func NoMemory(why string) filter.Reply {
+	return filter.Reply{
+		Status: http.StatusServiceUnavailable, Body: "overload", Details: "overload",
+		Flag: telemetry.FlagOverloadManagerTerminated, Cause: failures.Overload, Why: why,
+	}
+}

@@ -1,0 +1,75 @@
+package brotli
+
+import (
+	"bytes"
+	"io"
+	"runtime"
+	"strings"
+	"testing"
+
+	"github.com/andybalholm/brotli"
+
+	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/compressor"
+
+	brotliv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/compression/brotli/compressor/v3"
+)
+
+// A text can be read as far as it was written, and a Writer can make another one.
+func TestTexts(t *testing.T) {
+	s, err := compile(Parse(t, &brotliv3.Brotli{}, `{"quality":5,"window_bits":16}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var b bytes.Buffer
+	w := s.New(&b)
+	for range 2 {
+		b.Reset()
+		w.Reset(&b)
+		write(t, w, "hello ")
+		if got, err := io.ReadAll(brotli.NewReader(bytes.NewReader(b.Bytes()))); string(got) != "hello " || err == nil {
+			t.Errorf("so far: %q (%v)", got, err)
+		}
+		write(t, w, "world")
+		if err := w.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := io.ReadAll(brotli.NewReader(&b)); string(got) != "hello world" || err != nil {
+			t.Errorf("%q (%v)", got, err)
+		}
+	}
+}
+
+func write(t *testing.T, w compressor.Writer, text string) {
+	t.Helper()
+	if _, err := w.Write([]byte(text)); err != nil {
+		t.Fatal(err)
+	}
+	if err := w.Flush(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// What a Writer keeps is counted before one is made.
+func TestMemory(t *testing.T) {
+	text := strings.Repeat("some text or other, ", 100_000)
+	for _, config := range []string{`{}`, `{"quality":11}`, `{"quality":9,"window_bits":24}`} {
+		s, err := compile(Parse(t, &brotliv3.Brotli{}, config))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var before, after runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&before)
+		w := s.New(io.Discard)
+		for p := text; p != ""; p = p[min(len(p), 32<<10):] {
+			write(t, w, p[:min(len(p), 32<<10)])
+		}
+		runtime.GC()
+		runtime.ReadMemStats(&after)
+		if n := int64(after.HeapAlloc) - int64(before.HeapAlloc); n > int64(s.Memory) {
+			t.Errorf("%s: %d bytes, counted are %d", config, n, s.Memory)
+		}
+		runtime.KeepAlive(w)
+	}
+}

@@ -1,0 +1,153 @@
+// Package decompressor implements Envoy's decompressor filter for gzip, zstd and
+// Brotli. Later filters and the peer see the decompressed body.
+//
+// A message is decompressed if its first content coding is the library's, unless
+// it has Cache-Control: no-transform. The filter removes that coding and
+// Content-Length, and adds trailers with the byte counts.
+//
+// The body is decompressed as it is read, so only the decoder's window stays in
+// memory. That window counts against the memory budget. If the body is invalid
+// or expands by more than the allowed ratio, a request is rejected and a
+// response is reset. Envoy instead forwards the truncated body.
+//
+// It is internal to the proxy and may change in any release; see
+// docs/reference/compatibility.md.
+package decompressor
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/compressor"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+
+	decompressorv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/decompressor/v3"
+)
+
+// Options are the filter's dependencies.
+type Options struct {
+	Stats *metrics.Stats
+	// Budget limits the memory of all decoders. A nil Budget is unlimited.
+	Budget *h2.Budget
+	// Libraries are the optional compression libraries; see [compressor.Options].
+	Libraries map[string]compressor.Library
+}
+
+// HTTP returns the filter's compiler.
+func HTTP(o Options) filter.Compiler[filter.HTTP] { return filter.Counting(o.compile) }
+
+type httpFilter struct {
+	filter.Named
+	library           library
+	budget            *h2.Budget
+	request, response direction
+	advertise         bool   // add the coding to the request's Accept-Encoding
+	trailerPrefix     string // of the trailers with the byte counts
+}
+
+// direction holds the settings and counters for requests or for responses.
+type direction struct {
+	enabled, ignoreNoTransform bool
+
+	decompressed, notDecompressed, compressedBytes, uncompressedBytes *metrics.Counter
+}
+
+func (o Options) compile(stats string, name filter.Named, c *decompressorv3.Decompressor) (filter.HTTP, error) {
+	lib, err := o.library(c.GetDecompressorLibrary().GetTypedConfig())
+	if err != nil {
+		return nil, fmt.Errorf("decompressor_library: %w", err)
+	}
+	libraryName := c.GetDecompressorLibrary().GetName()
+	stats += "decompressor." + libraryName + "." + lib.stats + "."
+	f := &httpFilter{
+		Named: name, library: lib, budget: o.Budget,
+		request:       o.direction(stats+"request.", c.GetRequestDirectionConfig().GetCommonConfig()),
+		response:      o.direction(stats+"response.", c.GetResponseDirectionConfig().GetCommonConfig()),
+		trailerPrefix: "x-envoy-decompressor-" + strings.ToLower(libraryName),
+	}
+	if !header.ValidToken(f.trailerPrefix) {
+		return nil, fmt.Errorf("decompressor_library: name %q cannot be part of a trailer name", libraryName)
+	}
+	f.advertise = f.response.enabled && xdsvalue.Or(c.GetRequestDirectionConfig().GetAdvertiseAcceptEncoding(), true)
+	return f, nil
+}
+
+func (o Options) direction(stats string, c *decompressorv3.Decompressor_CommonDirectionConfig) direction {
+	return direction{
+		enabled:           xdsvalue.Or(c.GetEnabled().GetDefaultValue(), true),
+		ignoreNoTransform: c.GetIgnoreNoTransformHeader(),
+		decompressed:      o.Stats.EnvoyCounter(stats + "decompressed"),
+		notDecompressed:   o.Stats.EnvoyCounter(stats + "not_decompressed"),
+		compressedBytes:   o.Stats.EnvoyCounter(stats + "total_compressed_bytes"),
+		uncompressedBytes: o.Stats.EnvoyCounter(stats + "total_uncompressed_bytes"),
+	}
+}
+
+// Request implements [filter.HTTP].
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+	fields := &x.Request.Fields
+	if f.advertise {
+		// As in Envoy, the coding replaces an entry for it that has a q-value.
+		accepted := slices.DeleteFunc(tokens(fields, "accept-encoding"), func(t string) bool {
+			coding, _, _ := strings.Cut(t, ";")
+			return strings.EqualFold(strings.TrimSpace(coding), f.library.encoding)
+		})
+		fields.SetName("accept-encoding", strings.Join(append(accepted, f.library.encoding), ","))
+	}
+	f.decompress(x, fields, &f.request)
+	return filter.Continue
+}
+
+// Response implements [filter.Responder].
+func (f *httpFilter) Response(x *filter.Exchange) { f.decompress(x, &x.Response.Fields, &f.response) }
+
+// decompress replaces the body of the current message, whose headers are fields,
+// if the filter applies to it.
+func (f *httpFilter) decompress(x *filter.Exchange, fields *header.Fields, d *direction) {
+	if !x.HasBody() || x.Request.Upgrade != "" || x.Request.Method == http.MethodConnect {
+		return
+	}
+	codings := tokens(fields, "content-encoding")
+	if !d.enabled || len(codings) == 0 || !strings.EqualFold(codings[0], f.library.encoding) ||
+		!d.ignoreNoTransform && hasNoTransform(fields) {
+		d.notDecompressed.Inc()
+		return
+	}
+	source := x.TakeBody()
+	if source == nil {
+		return
+	}
+	d.decompressed.Inc()
+	fields.Del(header.ContentLength)
+	if len(codings) > 1 {
+		fields.SetName("content-encoding", strings.Join(codings[1:], ","))
+	} else {
+		fields.DelName("content-encoding")
+	}
+	b := &body{filter: f, direction: d, input: input{source: source}}
+	x.OnEnd(b.release)
+	x.GiveBody(b)
+}
+
+func hasNoTransform(fields *header.Fields) bool {
+	return slices.ContainsFunc(tokens(fields, "cache-control"), func(t string) bool {
+		return strings.EqualFold(t, "no-transform")
+	})
+}
+
+// tokens returns the non-empty elements of a comma-separated header.
+func tokens(fields *header.Fields, name string) (list []string) {
+	value, _ := fields.Joined(name)
+	for t := range strings.SplitSeq(value, ",") {
+		if t = strings.TrimSpace(t); t != "" {
+			list = append(list, t)
+		}
+	}
+	return list
+}

@@ -1,0 +1,184 @@
+package decompressor
+
+import (
+	"bytes"
+	"compress/gzip"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"testing"
+	"testing/iotest"
+
+	brotlilib "github.com/andybalholm/brotli"
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/compressor"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/compressor/brotli"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+
+	decompressorv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/decompressor/v3"
+)
+
+type coding struct {
+	name, configType string
+	writer           func(io.Writer) compressor.Writer
+}
+
+func codings() []coding {
+	return []coding{
+		{"gzip", "gzip.decompressor.v3.Gzip", func(w io.Writer) compressor.Writer { return gzip.NewWriter(w) }},
+		{"br", "brotli.decompressor.v3.Brotli", func(w io.Writer) compressor.Writer { return brotlilib.NewWriterLevel(w, 2) }},
+		{"zstd", "zstd.decompressor.v3.Zstd", func(w io.Writer) compressor.Writer {
+			z, _ := zstd.NewWriter(w, zstd.WithEncoderConcurrency(1))
+			return z
+		}},
+	}
+}
+
+func (c coding) compress(text string) []byte {
+	var b bytes.Buffer
+	w := c.writer(&b)
+	_, _ = io.WriteString(w, text)
+	_ = w.Close()
+	return b.Bytes()
+}
+
+func (c coding) filter(t *testing.T, budget *h2.Budget, settings string) filter.HTTP {
+	t.Helper()
+	config := filtertest.Parse(t, &decompressorv3.Decompressor{}, `{"decompressor_library": {"name": "lib", "typed_config":
+		{"@type": "type.googleapis.com/envoy.extensions.compression.`+c.configType+`"}}`+settings+`}`)
+	return filtertest.Build(t, HTTP(Options{Stats: metrics.NewStats(), Budget: budget, Libraries: brotli.Libraries()}), "f", config)
+}
+
+// source is a compressed body that arrives through a reader.
+type source struct{ io.Reader }
+
+func (source) Buffered() (int, bool)   { return 0, false }
+func (source) Trailer() *header.Fields { return nil }
+func (source) Close()                  {}
+
+// start passes a request through the filter and returns its decompressed body.
+func (c coding) start(t *testing.T, budget *h2.Budget, compressed io.Reader) (filter.Source, *filtertest.Life) {
+	t.Helper()
+	x := filtertest.New("POST", "/", "content-encoding: "+c.name)
+	life := filtertest.LifeOf(x)
+	life.Body = []byte{}
+	c.filter(t, budget, "").Request(x)
+	life.Given.(*body).input.source = source{compressed}
+	return life.Given, life
+}
+
+func TestBodies(t *testing.T) {
+	var long strings.Builder
+	for random := rand.New(rand.NewPCG(1, 2)); long.Len() < 300<<10; {
+		fmt.Fprintln(&long, "line", random.IntN(1e6))
+	}
+	for _, c := range codings() {
+		valid := c.compress(long.String())
+		for _, tt := range []struct {
+			name   string
+			input  []byte
+			budget int64
+			want   string
+			status int
+		}{
+			{name: "long", input: valid, want: long.String()},
+			{name: "empty"},
+			{name: "small with a high ratio", input: c.compress(strings.Repeat("a", 4000)), want: strings.Repeat("a", 4000)},
+			{name: "ratio exceeded", input: c.compress(strings.Repeat("a", 4<<20)), status: 413},
+			{name: "truncated", input: valid[:len(valid)/2], status: 400},
+			{name: "truncated header", input: valid[:1], status: 400},
+			{name: "followed by garbage", input: append(c.compress("a"), "forbidden forbidden"...), status: 400},
+			{name: "no memory", input: valid, budget: 100 << 10, status: 503},
+		} {
+			t.Run(c.name+"/"+tt.name, func(t *testing.T) {
+				budget := h2.NewBudget(1 << 30)
+				if tt.budget > 0 {
+					budget.SetLimit(tt.budget)
+				}
+				decompressed, _ := c.start(t, budget, bytes.NewReader(tt.input))
+				got, err := io.ReadAll(decompressed)
+				if budget.Held() != 0 {
+					t.Errorf("%d bytes are still reserved", budget.Held())
+				}
+				if limit := defaultRatio*len(tt.input) + defaultChunkSize; len(got) > limit {
+					t.Errorf("got %d bytes, want at most %d", len(got), limit)
+				}
+				if tt.status != 0 {
+					if reply, ok := errors.AsType[*filter.Reply](err); !ok || reply.Status != tt.status {
+						t.Fatalf("got error %#v, want status %d", err, tt.status)
+					}
+					return
+				}
+				if err != nil || string(got) != tt.want {
+					t.Fatalf("got %d bytes and error %v, want %d bytes", len(got), err, len(tt.want))
+				}
+				size, _ := decompressed.Trailer().Get("x-envoy-decompressor-lib-uncompressed-bytes")
+				if size != strconv.Itoa(len(got)) {
+					t.Errorf("the trailer reports %q bytes, want %d", size, len(got))
+				}
+			})
+		}
+	}
+}
+
+// A flushed event must be readable before more input arrives, and the decoder's
+// memory must be reserved until the request ends.
+func TestStreaming(t *testing.T) {
+	for _, c := range codings() {
+		var compressed bytes.Buffer
+		w := c.writer(&compressed)
+		_, _ = io.WriteString(w, "event")
+		_ = w.Flush()
+		budget, errWait := h2.NewBudget(1<<30), errors.New("read beyond the first event")
+		decompressed, life := c.start(t, budget, io.MultiReader(&compressed, iotest.ErrReader(errWait)))
+		p := make([]byte, 100)
+		if n, err := decompressed.Read(p); string(p[:n]) != "event" || err != nil {
+			t.Errorf("%s: Read = %q, %v", c.name, p[:n], err)
+		}
+		if budget.Held() == 0 {
+			t.Errorf("%s: no memory is reserved", c.name)
+		}
+		if life.End(); budget.Held() != 0 {
+			t.Errorf("%s: %d bytes are still reserved", c.name, budget.Held())
+		}
+		if _, err := decompressed.Read(p); !errors.Is(err, errWait) {
+			t.Errorf("%s: got %v, want the error of the source", c.name, err)
+		}
+	}
+}
+
+func TestRequestHeaders(t *testing.T) {
+	const common = `, "request_direction_config": {"common_config": {%s}}`
+	for _, c := range []struct {
+		settings string
+		headers  []string
+		want     string // content-encoding, content-length and accept-encoding
+	}{
+		{"", []string{"content-encoding: gzip"}, "||gzip"},
+		{"", []string{"content-encoding: GZip , br", "accept-encoding: gzip;q=0, br"}, "br||br,gzip"},
+		{"", []string{"content-encoding: br, gzip"}, "br, gzip|5|gzip"},
+		{"", []string{"content-encoding: gzip", "cache-control: private, No-Transform"}, "gzip|5|gzip"},
+		{
+			fmt.Sprintf(common, `"ignore_no_transform_header": true`),
+			[]string{"content-encoding: gzip", "cache-control: no-transform"}, "||gzip",
+		},
+		{fmt.Sprintf(common, `"enabled": {"default_value": false, "runtime_key": "k"}`), []string{"content-encoding: gzip"}, "gzip|5|gzip"},
+		{`, "request_direction_config": {"advertise_accept_encoding": false}`, nil, "|5|"},
+	} {
+		x := filtertest.New("POST", "/", append(c.headers, "content-length: 5")...)
+		filtertest.LifeOf(x).Body = []byte("12345")
+		codings()[0].filter(t, nil, c.settings).Request(x)
+		value := func(name string) string { v, _ := x.Request.Get(name); return v }
+		if got := value("content-encoding") + "|" + value("content-length") + "|" + value("accept-encoding"); got != c.want {
+			t.Errorf("%s %q: got %q, want %q", c.settings, c.headers, got, c.want)
+		}
+	}
+}

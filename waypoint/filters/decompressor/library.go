@@ -1,0 +1,111 @@
+package decompressor
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/klauspost/compress/gzip"
+	"github.com/klauspost/compress/zstd"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/compressor"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+
+	brotliv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/compression/brotli/decompressor/v3"
+	gzipv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/compression/gzip/decompressor/v3"
+	zstdv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/compression/zstd/decompressor/v3"
+)
+
+const (
+	// defaultRatio is Envoy's default max_inflate_ratio for gzip, and its fixed
+	// limit for the other libraries.
+	defaultRatio = 100
+	// defaultChunkSize is Envoy's default chunk_size.
+	defaultChunkSize = 4096
+	// gzipMemory covers the 32 KiB window and the Huffman tables.
+	gzipMemory = 48 << 10
+	// maxZstdWindow is the largest window that RFC 9659 allows in HTTP.
+	maxZstdWindow = 8 << 20
+	// zstdBuffers covers the block buffers and tables of a zstd decoder.
+	zstdBuffers = 1 << 20
+)
+
+// A library decodes one content coding.
+type library struct {
+	encoding, stats string
+	open            compressor.Opener
+	// The output may be at most ratio times the input plus chunkSize bytes. Envoy
+	// checks the ratio once per chunk, so it never limits a small body.
+	ratio, chunkSize uint64
+}
+
+// library compiles the configuration of a decompressor library.
+func (o Options) library(config *anypb.Any) (library, error) {
+	m, err := config.UnmarshalNew()
+	if err != nil {
+		return library{}, fmt.Errorf("%s is not supported", config.MessageName())
+	}
+	switch c := m.(type) {
+	case *gzipv3.Gzip:
+		return library{
+			encoding: "gzip", stats: "gzip", open: openGzip,
+			ratio:     uint64(xdsvalue.Or(c.GetMaxInflateRatio(), defaultRatio)),
+			chunkSize: uint64(xdsvalue.Or(c.GetChunkSize(), defaultChunkSize)),
+		}, c.Validate()
+	case *zstdv3.Zstd:
+		return library{
+			encoding: "zstd", stats: "zstd", open: openZstd,
+			ratio: defaultRatio, chunkSize: uint64(xdsvalue.Or(c.GetChunkSize(), defaultChunkSize)),
+		}, c.Validate()
+	case *brotliv3.Brotli:
+		for _, l := range o.Libraries {
+			if l.Encoding == "br" && l.Open != nil {
+				return library{
+					encoding: l.Encoding, stats: l.Stats, open: l.Open,
+					ratio: defaultRatio, chunkSize: uint64(xdsvalue.Or(c.GetChunkSize(), defaultChunkSize)),
+				}, c.Validate()
+			}
+		}
+		return library{}, errors.New("the Brotli library is not included in this binary")
+	}
+	return library{}, fmt.Errorf("%s is not supported", config.MessageName())
+}
+
+func openGzip(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error) {
+	if err := reserve(gzipMemory); err != nil {
+		return nil, err
+	}
+	return gzip.NewReader(r)
+}
+
+// openZstd sizes the decoder for the window of the first frame. A later frame
+// that needs a larger window is an error.
+func openZstd(r *bufio.Reader, reserve func(bytes int) error) (io.Reader, error) {
+	var frame zstd.Header
+	for n := 1; ; n++ { // Peeking further than the header could wait for the next chunk.
+		start, err := r.Peek(n)
+		if err != nil {
+			return nil, err
+		}
+		if err = frame.Decode(start); err == nil {
+			break
+		} else if !errors.Is(err, io.ErrUnexpectedEOF) {
+			return nil, err
+		}
+	}
+	window := frame.WindowSize
+	if frame.SingleSegment {
+		window = frame.FrameContentSize
+	}
+	if window > maxZstdWindow {
+		return nil, zstd.ErrWindowSizeExceeded
+	}
+	window = max(window, zstdBuffers)
+	if err := reserve(2*int(window) + zstdBuffers); err != nil { // The decoder keeps up to two windows.
+		return nil, err
+	}
+	// With a concurrency of 1, the decoder starts no goroutine and needs no Close.
+	return zstd.NewReader(r, zstd.WithDecoderConcurrency(1), zstd.WithDecoderLowmem(true), zstd.WithDecoderMaxWindow(window))
+}

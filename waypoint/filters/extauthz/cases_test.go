@@ -1,0 +1,309 @@
+package extauthz
+
+import (
+	"context"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/grpc/test/bufconn"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/structpb"
+	"sigs.k8s.io/yaml"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/deps"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	authzv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
+	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
+)
+
+var update = flag.Bool("update", false, "rewrite testdata/cases.txt")
+
+// shared are the cases that e2e/extauthz holds beside a real Envoy. What they come to here is in testdata/cases.txt, so that a change shows without one.
+const shared = "../../../e2e/extauthz/testdata/cases.yaml"
+
+type object = map[string]any
+
+// sharedService says what the last part of a request's path names, over gRPC and over HTTP.
+type sharedService struct {
+	servicev3.UnimplementedAuthorizationServer
+	GRPC map[string]object
+	HTTP map[string]struct {
+		Status  int
+		Headers map[string][]string
+		Body    string
+	}
+	Cases []struct {
+		Name                string
+		Filter, Route, Host object
+		Requests            []string
+	}
+	asked atomic.Value // a string
+	mu    sync.Mutex
+	ends  *servicev3.AttributeContext // of the first question: the others are shown without them, if they are the same
+}
+
+func (s *sharedService) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
+	q = proto.CloneOf(q)
+	a := q.GetAttributes()
+	s.mu.Lock()
+	if a.GetRequest().Time = nil; s.ends == nil {
+		s.ends = proto.CloneOf(a)
+	} else if proto.Equal(a.GetSource(), s.ends.GetSource()) && proto.Equal(a.GetDestination(), s.ends.GetDestination()) {
+		a.Source, a.Destination = nil, nil
+	}
+	s.mu.Unlock()
+	s.asked.Store(canonical(a))
+	path, _, _ := strings.Cut(q.GetAttributes().GetRequest().GetHttp().GetPath(), "?")
+	name := path[strings.LastIndexByte(path, '/')+1:]
+	if name == "hang" {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	answer, ok := s.GRPC[name]
+	if !ok {
+		return nil, status.Error(codes.Unavailable, "no such answer")
+	}
+	text, err := json.Marshal(answer)
+	if err != nil {
+		return nil, err
+	}
+	r := &servicev3.CheckResponse{}
+	return r, protojson.Unmarshal(text, r)
+}
+
+func (s *sharedService) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	body, _ := io.ReadAll(r.Body)
+	asked := r.Method + " " + r.URL.RequestURI() + " " + r.Host
+	for _, k := range slices.Sorted(maps.Keys(r.Header)) {
+		asked += " " + k + "=" + strings.Join(r.Header[k], "|")
+	}
+	s.asked.Store(asked + " " + string(body))
+	name := r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]
+	if name == "hang" {
+		<-r.Context().Done()
+		return
+	}
+	a, ok := s.HTTP[name]
+	if !ok {
+		a.Status = http.StatusInternalServerError
+	}
+	w.Header().Set("Date", "now")
+	for k, v := range a.Headers {
+		w.Header()[http.CanonicalHeaderKey(k)] = v
+	}
+	w.WriteHeader(a.Status)
+	_, _ = io.WriteString(w, a.Body) // a proxy that has gone tells itself
+}
+
+// canonical is JSON that does not change between runs.
+func canonical(m proto.Message) string {
+	text, err := protojson.Marshal(m)
+	var sorted any
+	if err == nil && json.Unmarshal(text, &sorted) == nil {
+		text, err = json.Marshal(sorted)
+	}
+	if err != nil {
+		return err.Error()
+	}
+	return string(text)
+}
+
+// inMemory is a network that has its listeners by address.
+type inMemory map[string]*bufconn.Listener
+
+func (n inMemory) DialContext(ctx context.Context, _, address string) (net.Conn, error) {
+	if l := n[address]; l != nil {
+		return l.DialContext(ctx)
+	}
+	return nil, syscall.ECONNREFUSED
+}
+
+// Time is simulated: some cases have a timeout of 0.3 s, which only a service that hangs may exceed.
+func TestSharedCases(t *testing.T) { synctest.Test(t, sharedCases) }
+
+func sharedCases(t *testing.T) {
+	text, err := os.ReadFile(shared)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &sharedService{}
+	if err := yaml.Unmarshal(text, s); err != nil {
+		t.Fatal(err)
+	}
+	at := func(port int) net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: port} }
+	overGRPC, overHTTP := bufconn.Listen(1<<16), bufconn.Listen(1<<16)
+	t.Cleanup(func() { _ = overHTTP.Close() })
+	network := cluster.Options{Dialer: inMemory{at(2).String(): overGRPC, at(3).String(): overHTTP}}
+	server := grpc.NewServer()
+	servicev3.RegisterAuthorizationServer(server, s)
+	go func() { _ = server.Serve(overGRPC) }() // ends with Stop
+	t.Cleanup(server.Stop)
+	go func() { _ = http.Serve(overHTTP, s) }() //nolint:gosec // ends with the listener
+	o := deps.Parts{Stats: metrics.NewStats(), Clusters: clustersWith(t, network, to("authz", at(2), compiled.UpstreamHTTP2), to("authz-http", at(3), compiled.UpstreamHTTP1),
+		to("closed", at(1), compiled.UpstreamHTTP2))}
+
+	var got strings.Builder
+	for _, c := range s.Cases {
+		fmt.Fprintf(&got, "## %s\n\n", c.Name)
+		compiler := HTTP(o)
+		c.Filter["transport_api_version"] = "V3"
+		f := Build(t, compiler, "authz", Parse(t, &authzv3.ExtAuthz{}, asJSON(t, c.Filter)))
+		configs := func(of object) map[string]any {
+			if of == nil {
+				return nil
+			}
+			config, err := compiler.NewRoute(Parse(t, &authzv3.ExtAuthzPerRoute{}, asJSON(t, of)))
+			if err != nil {
+				t.Fatal(err)
+			}
+			return map[string]any{"authz": config}
+		}
+		plan := &structpb.Struct{Fields: map[string]*structpb.Value{"plan": structpb.NewStringValue("gold")}}
+		r := &route.Route{Host: &route.VirtualHost{Config: &route.Config{}, Level: route.Level{FilterConfigs: configs(c.Host)}}, Level: route.Level{FilterConfigs: configs(c.Route)},
+			Metadata: &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{"plans": plan}}}
+		for _, request := range c.Requests {
+			s.asked.Store("nobody")
+			x := exchangeOf(request)
+			LifeOf(x).To, LifeOf(x).Cluster, LifeOf(x).Config = r, "pod", r.FilterConfig("authz", nil)
+			came := run(f, x)
+			fmt.Fprintf(&got, "%s\n  asked %s\n  %s\n\n", request, shortened(s.asked.Load().(string)), shortened(came))
+		}
+	}
+	const file = "testdata/cases.txt"
+	if *update {
+		if err := os.WriteFile(file, []byte(got.String()), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want, err := os.ReadFile(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	is, should := strings.Split(got.String(), "\n"), strings.Split(string(want), "\n")
+	for i := range min(len(is), len(should)) {
+		if is[i] != should[i] {
+			t.Fatalf("%s:%d: run with -update and read the difference\n got %s\nwant %s", file, i+1, is[i], should[i])
+		}
+	}
+	if len(is) != len(should) {
+		t.Errorf("%s has %d lines, want %d", file, len(should), len(is))
+	}
+}
+
+func asJSON(t *testing.T, o object) string {
+	t.Helper()
+	text, err := json.Marshal(o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+// shortened leaves the ends of what is long, and how long it is.
+func shortened(s string) string {
+	if len(s) <= 4000 {
+		return s
+	}
+	return fmt.Sprintf("%s … %d bytes … %s", s[:200], len(s), s[len(s)-200:])
+}
+
+// exchangeOf reads "header=value … METHOD /path body", as e2e/extauthz does.
+func exchangeOf(request string) *filter.Exchange {
+	method, path, body := http.MethodGet, "", ""
+	var headers []string
+	for _, w := range strings.Fields(request) {
+		name, value, ok := strings.Cut(w, "=")
+		switch {
+		case path != "":
+			body = w
+		case w[0] == '/':
+			path = w
+		case ok:
+			headers = append(headers, name+": "+value)
+		default:
+			method = w
+		}
+	}
+	if n, err := strconv.Atoi(strings.TrimSuffix(body, "bytes")); err == nil && strings.HasSuffix(body, "bytes") {
+		body = strings.Repeat("0123456789", n/10)
+	}
+	if body != "" {
+		headers = append(headers, "content-length: "+strconv.Itoa(len(body)))
+	}
+	x := New(method, path, headers...)
+	if body != "" {
+		LifeOf(x).Body = []byte(body)
+	}
+	if _, marked := x.Request.Get("x-mark"); marked {
+		x.Metadata.SetString("envoy.filters.http.rbac", "istio_ext_authz_shadow_effective_policy_id", "istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]")
+	}
+	return x
+}
+
+// pairs writes name, value, name, value as lines.
+func pairs(list []string) (all string) {
+	for i := 0; i+1 < len(list); i += 2 {
+		all += " " + list[i] + "=" + list[i+1]
+	}
+	return all
+}
+
+// run takes a request through the filter, and says what came of it.
+func run(f filter.HTTP, x *filter.Exchange) string {
+	lines := func(h *header.Fields) (all string) {
+		h.Lines(func(name, value string) bool { all += " " + name + "=" + value; return true })
+		return all
+	}
+	switch f.Request(x) {
+	case filter.Stop:
+		r := x.TakeReply()
+		return fmt.Sprintf("answers %d %s%s, GRPC %d: %s %q", r.Status, r.Details, pairs(r.Headers), r.GRPC, telemetry.FlagsOf(r.Flag), r.Body)
+	case filter.Abandon:
+		return "client is no longer waiting for the response"
+	}
+	x.Response = &message.Head{Status: http.StatusOK}
+	x.Response.Fields.Append("x-pod", "1")
+	out := "passes " + x.Request.Method + " " + x.Request.Path + " " + x.Request.Authority + lines(&x.Request.Fields)
+	f.(interface{ Response(*filter.Exchange) }).Response(x)
+	x.Forget()
+	out += ", and back" + lines(&x.Response.Fields)
+	if LifeOf(x).Cleared > 0 {
+		out += ", by another route"
+	}
+	if s := x.Metadata.Struct(namespace); s != nil {
+		delete(s.GetFields(), "ext_authz_duration")
+		out += ", metadata " + canonical(s)
+	}
+	if state, ok := x.FilterState("authz.shadow"); ok {
+		out += ", shadow " + state
+	}
+	return out
+}

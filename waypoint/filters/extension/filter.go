@@ -1,0 +1,224 @@
+// Package extension runs the filters that a program has compiled in with package extend.
+//
+// What it does: calls hooks with heads, and runs a middleware for net/http beside the request's own steps: it stops where it asks the next handler, and goes on
+// when the answer is there.
+//
+// Configured by: a plugin whose image is oci://gowaypoint.invalid/NAME (package filter/wasm), and its pluginConfig. Refuses: a name that the program does not have,
+// and what the extension refuses.
+//
+// Writes: whatever the extension does; answers with its own details; 500 with details extension_panicked and extension_answer_too_long; 502 with extension_aborted.
+//
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+package extension
+
+import (
+	"fmt"
+	"log/slog"
+	"net/http"
+	"runtime"
+	"runtime/debug"
+	"strings"
+	"sync"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+)
+
+// Retain keeps owner alive for as long as f is, so that a cache of weak pointers
+// can find f through it. f must come from [New] and must not be in use yet.
+func Retain(f filter.HTTP, owner any) { f.(interface{ retain(any) }).retain(owner) }
+
+func (p *plugin) retain(owner any) { p.owner = owner }
+
+// New creates a filter from an extension and its JSON configuration. called is
+// the extension's name in logs. New returns an error if the extension panics.
+func New(name, called string, e extend.Extension, config []byte, log *slog.Logger) (_ filter.HTTP, err error) {
+	base := plugin{Named: filter.Named(name), called: called, log: log.With("extension", called)}
+	defer func() {
+		if v := recover(); v != nil {
+			base.log.Error("extension panicked on its configuration", "panic", v, "stack", string(debug.Stack()))
+			err = fmt.Errorf("extension %s panicked on its configuration: %v", called, v)
+		}
+	}()
+	in, err := e.New(config)
+	if err != nil {
+		return nil, err
+	}
+	switch {
+	case in.Middleware != nil:
+		m := &middleware{plugin: base, routines: make(routines, maxResting)}
+		runtime.AddCleanup(m, routines.end, m.routines)
+		if m.handler = in.Middleware(http.HandlerFunc(m.next)); m.handler == nil {
+			return nil, fmt.Errorf("the middleware of extension %s returned a nil handler", called)
+		}
+		return m, nil
+	case in.Hooks.Response != nil:
+		return &both{hooks{plugin: base, Hooks: in.Hooks}}, nil
+	}
+	return &hooks{plugin: base, Hooks: in.Hooks}, nil
+}
+
+type plugin struct {
+	filter.Named
+	called string
+	log    *slog.Logger
+	owner  any // see Retain
+}
+
+// seen is a request as the extension sees it.
+func (p *plugin) seen(x *filter.Exchange) *extend.Request {
+	both := &struct { // in one piece of memory
+		extend.Request
+		exchange
+	}{exchange: exchange{head{x.Request}, x, p}}
+	both.Request.Exchange = &both.exchange
+	return &both.Request
+}
+
+// A view is the memory of an [extend.Request]. A hook may use it only during its
+// call, so it is pooled.
+type view struct {
+	extend.Request
+	exchange exchange
+}
+
+var views = sync.Pool{New: func() any { return new(view) }}
+
+// mishap is a panic.
+type mishap struct {
+	value any
+	stack []byte
+}
+
+// aborted tells whether it is net/http's way to end a request without an answer.
+func (m *mishap) aborted() bool { return m.value == http.ErrAbortHandler } //nolint:errorlint // the very value
+
+func (p *plugin) logPanic(m *mishap) {
+	p.log.Error("extension panicked; responding with 500", "panic", m.value, "stack", string(m.stack))
+}
+
+// panicked is the answer to a request at which the extension has panicked.
+func (p *plugin) panicked() filter.Reply {
+	return filter.Reply{Status: http.StatusInternalServerError, Details: "extension_panicked", Cause: failures.FilterFailed, Why: "extension " + p.called + " panicked"}
+}
+
+// hooks is an extension that sees heads only.
+type hooks struct {
+	plugin
+	extend.Hooks
+}
+
+// guard is deferred, and answers the request if the hook has panicked.
+func (h *hooks) guard(x *filter.Exchange, a *filter.Action) {
+	if v := recover(); v != nil {
+		h.logPanic(&mishap{v, debug.Stack()})
+		*a = x.Reply(h.panicked())
+	}
+}
+
+func (h *hooks) Request(x *filter.Exchange) (a filter.Action) {
+	if h.Hooks.Request == nil {
+		return filter.Continue
+	}
+	defer h.guard(x, &a)
+	view := views.Get().(*view)
+	view.Request.Exchange, view.exchange = &view.exchange, exchange{head{x.Request}, x, &h.plugin}
+	r := h.Hooks.Request(&view.Request)
+	view.exchange = exchange{}
+	views.Put(view)
+	if r == nil {
+		return filter.Continue
+	}
+	out := filter.Reply{Status: r.Status, Body: r.Body, Details: strings.ReplaceAll(r.Why, " ", "_"), Why: r.Why, Cause: failures.ConfiguredAnswer}
+	if out.Status < http.StatusOK || out.Status > 599 {
+		out.Status = http.StatusForbidden
+	}
+	if r.Why == "" {
+		out.Details, out.Why = h.called, "extension "+h.called+" sent the response"
+	}
+	if r.RateLimited {
+		out.Details, out.Cause, out.Flag = "rate_limited", failures.RateLimited, telemetry.FlagRateLimited
+		out.GRPC = telemetry.GRPC(uint32(codes.ResourceExhausted))
+	}
+	out.Headers = lines(r.Header)
+	return x.Reply(out)
+}
+
+// both is one that sees answers, too.
+type both struct{ hooks }
+
+func (h *both) Response(x *filter.Exchange) {
+	defer h.guard(x, new(filter.Action))
+	r := &extend.Response{Message: head{x.Response}, Status: x.Response.Status}
+	h.Hooks.Response(h.seen(x), r)
+	if r.Status != x.Response.Status && r.Status >= http.StatusOK && r.Status <= 599 {
+		x.Response.Status = r.Status
+	}
+}
+
+// head is a head as extensions see it.
+type head struct{ h *message.Head }
+
+func (m head) Header(name string) string {
+	v, _ := m.h.Fields.Joined(strings.ToLower(name))
+	return v
+}
+
+func (m head) SetHeader(name, value string) {
+	if name = strings.ToLower(name); callout.Sendable(name, value) {
+		m.h.Fields.SetName(name, value)
+	}
+}
+
+func (m head) AddHeader(name, value string) {
+	if name = strings.ToLower(name); callout.Sendable(name, value) {
+		m.h.Fields.Append(name, value)
+	}
+}
+
+func (m head) DelHeader(name string) {
+	if name = strings.ToLower(name); callout.Sendable(name, "") {
+		m.h.Fields.DelName(name)
+	}
+}
+
+// exchange is a request as extensions see it.
+type exchange struct {
+	head
+	x *filter.Exchange
+	p *plugin
+}
+
+// Unwrap returns the proxy's own view of a request. It is for built-in extensions.
+func Unwrap(r *extend.Request) *filter.Exchange { return r.Exchange.(*exchange).x }
+
+func (e *exchange) Method() string       { return e.h.Method }
+func (e *exchange) Path() string         { return e.h.Path }
+func (e *exchange) Host() string         { return e.h.Authority }
+func (e *exchange) SetPath(path string)  { callout.SetPseudo(e.h, ":path", path) }
+func (e *exchange) SetHost(host string)  { callout.SetPseudo(e.h, ":authority", host) }
+func (e *exchange) Reroute()             { e.x.ClearRoute() }
+func (e *exchange) Logger() *slog.Logger { return e.p.log }
+
+func (e *exchange) Route() string {
+	r, _ := e.x.Route()
+	if to, ok := r.(*route.Route); ok && to != nil {
+		return to.Name
+	}
+	return ""
+}
+
+func (e *exchange) Client() extend.Workload {
+	w := extend.Workload{Identity: e.x.Record.PeerPrincipal, Address: e.x.Record.DownstreamRemote.Addr().String()}
+	if p := e.x.Conn.Peer; p != nil {
+		w.Namespace, w.Name, w.Pod, w.App, w.Version = p.Namespace, p.Workload, p.Name, p.App, p.Version
+	}
+	return w
+}

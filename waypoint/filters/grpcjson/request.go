@@ -1,0 +1,137 @@
+package grpcjson
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"net/http"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/dynamicpb"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// meant returns the call that a request means, or its refusal. Neither: it passes as it is.
+func (t *transcoder) meant(h *message.Head) (*call, *filter.Reply) {
+	strict := t.options.GetRequestValidationOptions()
+	path, query, _ := strings.Cut(h.Path, "?")
+	r, segments := t.rules.find(h.Method, path, t.options.GetMatchUnregisteredCustomVerb())
+	if r == nil {
+		if strict.GetRejectUnknownMethod() {
+			return nil, refusal(http.StatusNotFound, "early_grpc_json_transcode_failure{NOT_FOUND}", "Could not resolve "+path+" to a method.")
+		}
+		return nil, nil
+	}
+	bindings, err := t.bindings(r, segments, query)
+	switch {
+	case err == nil:
+		return &call{transcoder: t, rule: r, bindings: bindings}, nil
+	case strict.GetRejectUnknownQueryParameters():
+		return nil, refusal(http.StatusBadRequest, "early_grpc_json_transcode_failure{INVALID_ARGUMENT}", err.Error())
+	}
+	return nil, nil
+}
+
+func refusal(status int, details, text string) *filter.Reply {
+	return &filter.Reply{Status: status, Body: text, Details: details, Cause: failures.BadRequest, Why: text}
+}
+
+// mistake is the answer to a request of which no message can be made.
+func mistake(err error) *filter.Reply {
+	if errors.Is(err, filter.ErrNoMemory) {
+		return noMemory()
+	}
+	return refusal(http.StatusBadRequest, "grpc_json_transcode_failure{INVALID_ARGUMENT}", err.Error())
+}
+
+func noMemory() *filter.Reply {
+	return new(callout.NoMemory("not enough memory for the gRPC-JSON transcoder to convert the message"))
+}
+
+func requestTooLong() *filter.Reply {
+	return refusal(http.StatusRequestEntityTooLarge, "grpc_json_transcode_failure{request_buffer_size_limit_reached}",
+		"Request rejected because the transcoder's internal buffer size exceeds the configured limit.")
+}
+
+// request makes the request one of gRPC.
+func (c *call) request(x *filter.Exchange) filter.Action {
+	h := x.Request
+	contentType := strings.Clone(h.Fields.Value(header.ContentType)) // a body that passes outlasts the head
+	if c.method.IsStreamingClient() && x.HasBody() {
+		x.PassBody(&list{call: c, contentType: contentType, memory: x.Reserve()})
+	} else {
+		body, complete, err := x.ReadBody(c.longestRequest + 1) // one byte more tells a body that is too long
+		switch {
+		case err != nil:
+			return filter.Abandon
+		case !complete || len(body) > c.longestRequest:
+			return x.Reply(*requestTooLong())
+		}
+		memory := x.Reserve()
+		frame, err := c.appendMessage(nil, body, contentType, true, memory)
+		if err != nil {
+			return x.Reply(*mistake(err))
+		}
+		memory.Resize(cap(frame))
+		x.SetBody(frame)
+	}
+	h.Fields.Del(header.ContentLength)
+	h.Fields.Set(header.ContentType, "application/grpc")
+	h.Fields.SetName("te", "trailers")
+	h.Fields.Set(header.XEnvoyOriginalPath, h.Path)
+	h.Fields.SetName("x-envoy-original-method", h.Method)
+	h.Method, h.Path = http.MethodPost, c.path
+	if !c.options.GetMatchIncomingRequestRoute() {
+		x.ClearRoute()
+	}
+	return filter.Continue
+}
+
+// frameHead is how many bytes gRPC puts before a message: whether it is compressed, and its length.
+const frameHead = 5
+
+// appendMessage appends the frame of the message that a body is. Path and query are for the first one of a call.
+func (c *call) appendMessage(out, body []byte, contentType string, first bool, memory *filter.Reservation) ([]byte, error) {
+	m := dynamicpb.NewMessage(c.method.Input())
+	// large holds the encoded fields of a large body that are not in m.
+	var large []byte
+	if !memory.Resize(2 * (len(out) + len(body))) {
+		return nil, filter.ErrNoMemory
+	}
+	switch {
+	case len(body) == 0:
+	case c.rawIn:
+		raw := c.into.enter(m)
+		fields := raw.Descriptor().Fields()
+		raw.Set(fields.ByName(rawData), protoreflect.ValueOfBytes(body))
+		if first {
+			raw.Set(fields.ByName(rawType), protoreflect.ValueOfString(contentType))
+		}
+	case len(body) > c.partSize:
+		var err error
+		if large, err = c.encodeLarge(body, m, first, memory); err != nil {
+			return nil, err
+		}
+	case len(bytes.TrimSpace(body)) > 0:
+		if err := c.parse(body, m, c.into); err != nil {
+			return nil, err
+		}
+	}
+	if first {
+		if err := c.bind(m); err != nil {
+			return nil, err
+		}
+	}
+	size := len(large) + proto.Size(m)
+	out = slices.Grow(out, frameHead+size)
+	out = binary.BigEndian.AppendUint32(append(out, 0), uint32(size)) //nolint:gosec // The body's size is limited.
+	return proto.MarshalOptions{Deterministic: true, AllowPartial: large != nil}.MarshalAppend(append(out, large...), m)
+}

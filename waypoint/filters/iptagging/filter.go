@@ -1,0 +1,108 @@
+// Package iptagging writes into a header which of the configured networks a client is in, for routes and endpoints that go by it.
+//
+// Configured by: envoy.extensions.filters.http.ip_tagging.v3.IPTagging, at the filter. Refuses: tags in a file, which would be one of Envoy's container.
+//
+// Writes: the names of the networks, joined with commas, into x-envoy-ip-tags or the header that ip_tag_header names; counters http.<prefix>.ip_tagging.<name>.hit, no_hit
+// and total.
+//
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+package iptagging
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+
+	tagv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ip_tagging/v3"
+)
+
+// HTTP returns the compiler.
+func HTTP(stats *metrics.Stats) filter.Compiler[filter.HTTP] {
+	return filter.Counting(func(base string, name filter.Named, c *tagv3.IPTagging) (filter.HTTP, error) {
+		if c.GetIpTagsDatasource() != nil || len(c.GetIpTags()) == 0 {
+			return nil, errors.New("ip_tags: must not be empty; reading tags from a file is not supported")
+		}
+		base += "ip_tagging."
+		f := &httpFilter{
+			Named: name, kind: c.GetRequestType(), header: "x-envoy-ip-tags", add: true, none: stats.EnvoyCounter(base + "no_hit"), total: stats.EnvoyCounter(base + "total"),
+		}
+		if h := c.GetIpTagHeader(); h != nil {
+			f.header, f.add = strings.ToLower(h.GetHeader()), h.GetAction() == tagv3.IPTagging_IpTagHeader_APPEND_IF_EXISTS_OR_ADD
+			if !callout.Sendable(f.header, "") {
+				return nil, fmt.Errorf("ip_tag_header.header: %q cannot be set", f.header)
+			}
+		}
+		for _, t := range c.GetIpTags() {
+			one := tag{name: t.GetIpTagName(), hit: stats.EnvoyCounter(base + t.GetIpTagName() + ".hit")}
+			for i, r := range t.GetIpList() {
+				a, err := netip.ParseAddr(r.GetAddressPrefix())
+				if err != nil {
+					return nil, fmt.Errorf("ip_tags %q: ip_list[%d]: %w", one.name, i, err)
+				}
+				p, err := a.Prefix(int(r.GetPrefixLen().GetValue()))
+				if err != nil {
+					return nil, fmt.Errorf("ip_tags %q: ip_list[%d]: %w", one.name, i, err)
+				}
+				one.networks = append(one.networks, p)
+			}
+			f.tags = append(f.tags, one)
+		}
+		return f, nil
+	})
+}
+
+type tag struct {
+	name     string
+	networks []netip.Prefix
+	hit      *metrics.Counter
+}
+
+type httpFilter struct {
+	filter.Named
+	kind        tagv3.IPTagging_RequestType
+	header      string
+	add         bool // to what is there
+	tags        []tag
+	none, total *metrics.Counter
+}
+
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+	v, _ := x.Request.Get("x-envoy-internal")
+	if f.kind == tagv3.IPTagging_INTERNAL && v != "true" || f.kind == tagv3.IPTagging_EXTERNAL && v == "true" {
+		return filter.Continue
+	}
+	client := x.Record.DownstreamRemote.Addr().Unmap()
+	var found []string
+	for i := range f.tags {
+		for _, n := range f.tags[i].networks {
+			if n.Contains(client) {
+				found = append(found, f.tags[i].name)
+				f.tags[i].hit.Inc()
+				break
+			}
+		}
+	}
+	f.total.Inc()
+	if len(found) == 0 {
+		f.none.Inc()
+	}
+	fields := &x.Request.Fields
+	before, there := fields.Joined(f.header)
+	switch {
+	case len(found) == 0 && (f.add || !there):
+		return filter.Continue
+	case len(found) == 0:
+		fields.DelName(f.header)
+	case f.add && there:
+		fields.SetName(f.header, before+","+strings.Join(found, ","))
+	default:
+		fields.SetName(f.header, strings.Join(found, ","))
+	}
+	x.ClearRoute()
+	return filter.Continue
+}

@@ -1,0 +1,164 @@
+package jwtauthn
+
+import (
+	"cmp"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+
+	jwtv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
+)
+
+// output is what a provider makes of a token's claims.
+type output struct {
+	payload string // the header that gets all of them; "": none
+	padded  bool
+	claims  []claimHeader
+	names   []string // of the headers
+	lists   []string // claims that are lists in one text, divided by spaces
+}
+
+type claimHeader struct {
+	header string
+	path   []string
+}
+
+func newOutput(c *jwtv3.JwtProvider) (o output, notes []string) {
+	o = output{padded: c.GetPadForwardPayloadHeader(), lists: c.GetNormalizePayloadInMetadata().GetSpaceDelimitedClaims()}
+	// A header that says where a message ends, or which host is meant, can't be a claim.
+	name := func(field, s string) (string, bool) {
+		s = strings.ToLower(s)
+		if !callout.Sendable(s, "") {
+			notes = append(notes, fmt.Sprintf("%s: header %q cannot be set", field, s))
+			return "", false
+		}
+		if !slices.Contains(o.names, s) {
+			o.names = append(o.names, s)
+		}
+		return s, true
+	}
+	if h := c.GetForwardPayloadHeader(); h != "" {
+		o.payload, _ = name("forward_payload_header", h)
+	}
+	for i, to := range c.GetClaimToHeaders() {
+		field := fmt.Sprintf("claim_to_headers[%d]", i)
+		h, ok := name(field+".header_name", to.GetHeaderName())
+		if !ok {
+			continue
+		}
+		path := strings.Split(to.GetClaimName(), ".")
+		if segments := to.GetClaimPath(); len(segments) > 0 {
+			path = nil
+			for _, s := range segments {
+				path = append(path, s.GetKey())
+			}
+		}
+		o.claims = append(o.claims, claimHeader{h, path})
+	}
+	return o, notes
+}
+
+// headers are the names and values that a request gets. No request may go on for which a value can't be sent: invalid is that header's name.
+func (o *output) headers(t *token) (list []string, invalid string) {
+	if o.payload != "" {
+		v := t.payload
+		if o.padded {
+			v += strings.Repeat("=", (4-len(v)%4)%4)
+		}
+		list = append(list, o.payload, v)
+	}
+	for _, c := range o.claims {
+		switch s := text(filter.Walk(t.claims, c.path)); {
+		case s == "":
+		case strings.ContainsFunc(s, isControl): // a line break would begin another header
+			invalid = cmp.Or(invalid, c.header)
+		default:
+			list = append(list, c.header, s)
+		}
+	}
+	return list, invalid
+}
+
+func isControl(r rune) bool { return r < ' ' && r != '\t' || r == 0x7f }
+
+// text is a claim in a header: objects and lists are JSON in base64.
+func text(v *structpb.Value) string {
+	switch v := v.GetKind().(type) {
+	case *structpb.Value_StringValue:
+		return v.StringValue
+	case *structpb.Value_BoolValue:
+		return strconv.FormatBool(v.BoolValue)
+	case *structpb.Value_NumberValue:
+		if n := v.NumberValue; n >= 0 && n < math.MaxUint64 && n == math.Trunc(n) {
+			return strconv.FormatUint(uint64(n), 10)
+		}
+		return strconv.FormatFloat(v.NumberValue, 'f', 6, 64)
+	case *structpb.Value_StructValue, *structpb.Value_ListValue:
+	default:
+		return ""
+	}
+	b, err := json.Marshal(v.AsInterface())
+	if err != nil {
+		return ""
+	}
+	return base64.StdEncoding.EncodeToString(b)
+}
+
+// normalised returns the claims as policies look at them: those that are lists in one text become lists.
+func (o *output) normalised(claims *structpb.Struct) *structpb.Struct {
+	out := claims
+	for _, name := range o.lists {
+		v, ok := claims.GetFields()[name].GetKind().(*structpb.Value_StringValue)
+		if !ok {
+			continue
+		}
+		list := &structpb.ListValue{}
+		for s := range strings.SplitSeq(v.StringValue, " ") {
+			if s != "" {
+				list.Values = append(list.Values, structpb.NewStringValue(s))
+			}
+		}
+		if len(list.GetValues()) == 0 {
+			continue
+		}
+		if out == claims { // which headers are made of, too
+			out = &structpb.Struct{Fields: maps.Clone(claims.GetFields())}
+		}
+		out.Fields[name] = structpb.NewListValue(list)
+	}
+	return out
+}
+
+const (
+	// accountedToken and accountedValue are about what a token takes beside its text, and a value of its claims.
+	accountedToken = 512
+	accountedValue = 160
+)
+
+// sizeOf is about what a value takes in memory.
+func sizeOf(v *structpb.Value) int {
+	n := accountedValue
+	switch v := v.GetKind().(type) {
+	case *structpb.Value_StringValue:
+		n += len(v.StringValue)
+	case *structpb.Value_ListValue:
+		for _, e := range v.ListValue.GetValues() {
+			n += sizeOf(e)
+		}
+	case *structpb.Value_StructValue:
+		for k, e := range v.StructValue.GetFields() {
+			n += len(k) + sizeOf(e)
+		}
+	}
+	return n
+}

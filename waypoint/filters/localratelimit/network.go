@@ -1,0 +1,62 @@
+package localratelimit
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+
+	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/local_ratelimit/v3"
+)
+
+// Network returns the compiler of the filter for connections: each takes a token when it comes, or is closed. One that is open when the filter comes, or
+// changes, takes none.
+//
+// Configured by: envoy.extensions.filters.network.local_ratelimit.v3.LocalRateLimit. Refuses: nothing that Envoy takes.
+// Writes: details local_ratelimit_close_over_limit; counter local_rate_limit.<stat_prefix>.rate_limited.
+func Network(stats *metrics.Stats) filter.Compiler[filter.Network] {
+	shared := &filter.Shared[string, bucket]{} // by share_key and token_bucket
+	return filter.Of(func(name filter.Named, c *networkv3.LocalRateLimit) (filter.Network, error) {
+		s, err := newSize(c.GetTokenBucket())
+		if err != nil {
+			return nil, err
+		}
+		return &connections{
+			Named: name, bucket: bucketOf(shared, c.GetShareKey(), s), off: !callout.Enabled(c.GetRuntimeEnabled()),
+			limited: stats.EnvoyCounter("local_rate_limit." + c.GetStatPrefix() + ".rate_limited"),
+		}, nil
+	})
+}
+
+// bucketOf returns the bucket that filters with the same share_key have in common.
+func bucketOf(shared *filter.Shared[string, bucket], key string, z size) *bucket {
+	create := func() (*bucket, error) { return newBucket(z, now()), nil }
+	if key == "" {
+		b, _ := create()
+		return b
+	}
+	b, _ := shared.Get(fmt.Sprint(key, "\x00", z), create)
+	return b
+}
+
+var started = time.Now()
+
+func now() time.Duration { return time.Since(started) }
+
+type connections struct {
+	filter.Named
+	bucket  *bucket
+	off     bool
+	limited *metrics.Counter
+}
+
+func (f *connections) Connect(c *filter.Conn) *filter.Denial {
+	if f.off || !c.First(f) || f.bucket.take(1, now()) {
+		return nil
+	}
+	f.limited.Inc()
+	return &filter.Denial{Details: "local_ratelimit_close_over_limit", Cause: failures.RateLimited, Why: "the connection rate exceeds the limit of filter " + f.Name()}
+}

@@ -1,0 +1,71 @@
+package lua
+
+import (
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
+)
+
+// buffer is a body or one of its chunks.
+type buffer struct {
+	call    *call
+	bytes   []byte // belongs to the exchange until changed is set
+	changed bool
+	expired bool // the chunk has been sent on
+}
+
+// wholeBody implements handle:body(alwaysWrap).
+func wholeBody(t *vm.Thread) int {
+	c := callOf(t)
+	c.checkUnsent(t, "call body()")
+	if c.body == nil {
+		var bytes []byte
+		var action filter.Action
+		t.Wait(func() { bytes, action = callout.WholeBody(c.x, "a Lua script") })
+		if action != filter.Continue {
+			c.end(action)
+		}
+		t.Grant(stepsPerByte * len(bytes))
+		c.body = &buffer{call: c, bytes: bytes}
+	}
+	if len(c.body.bytes) == 0 && !t.Arg(2).Truthy() {
+		return 0
+	}
+	return c.push(t, bufferClass, c.body)
+}
+
+func bufferOf(t *vm.Thread) *buffer {
+	b := receiver[*buffer](t)
+	if b.call.checkScope(t); b.expired {
+		t.Errorf("object used outside of proper scope")
+	}
+	return b
+}
+
+func bufferMethods() vm.Library {
+	return vm.Library{
+		"length": func(t *vm.Thread) int { return t.Return(vm.Int(len(bufferOf(t).bytes))) },
+		"getBytes": func(t *vm.Thread) int {
+			b, from, n := bufferOf(t), t.CheckInt(2), t.CheckInt(3)
+			if from < 0 || n < 0 || from+n > len(b.bytes) {
+				t.Errorf("index/length must be >= 0 and (index + length) must be <= buffer size")
+			}
+			return t.Return(t.Bytes(b.bytes[from : from+n]))
+		},
+		"setBytes": func(t *vm.Thread) int {
+			b, text := bufferOf(t), t.CheckString(2)
+			t.SpendBytes(len(text))
+			b.call.keep(t, len(text)-b.owned())
+			b.bytes, b.changed = []byte(text), true
+			return t.Return(vm.Int(len(text)))
+		},
+	}
+}
+
+// owned returns the size of the bytes that the script has set.
+func (b *buffer) owned() int {
+	if b.changed {
+		return len(b.bytes)
+	}
+	return 0
+}

@@ -1,0 +1,101 @@
+package lua
+
+import (
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/rsa"
+	_ "crypto/sha1" //nolint:gosec // Scripts may request it.
+	_ "crypto/sha256"
+	_ "crypto/sha512"
+	"crypto/x509"
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
+)
+
+var hashes = map[string]crypto.Hash{
+	"sha1": crypto.SHA1, "sha224": crypto.SHA224, "sha256": crypto.SHA256,
+	"sha384": crypto.SHA384, "sha512": crypto.SHA512,
+}
+
+// maxKeyBytes is enough for an RSA key of 16,384 bits, the largest that Envoy's
+// BoringSSL accepts.
+const maxKeyBytes = 2100
+
+// publicKey is an imported key. key is nil if it could not be parsed, which
+// verifySignature then reports.
+type publicKey struct {
+	key  crypto.PublicKey
+	size int
+}
+
+// importPublicKey implements handle:importPublicKey(der, length) for a
+// SubjectPublicKeyInfo.
+func importPublicKey(t *vm.Thread) int {
+	imported := &publicKey{}
+	if der := bytesArg(t, 2); len(der) <= maxKeyBytes {
+		t.Spend(5000)
+		if key, err := x509.ParsePKIXPublicKey(der); err == nil {
+			imported.key, imported.size = key, len(der)
+		}
+	}
+	return t.Return(t.NewUserdata(imported, callOf(t).state.class(keyClass), 256+imported.size).Value())
+}
+
+// keyMethods returns get, whose result is the key argument of verifySignature.
+func keyMethods() vm.Library {
+	return vm.Library{"get": func(t *vm.Thread) int { return t.Return(t.Arg(1)) }}
+}
+
+// bytesArg returns string argument i, cut to the length in the next argument.
+func bytesArg(t *vm.Thread, i int) []byte {
+	s := t.CheckString(i)
+	if n := t.OptInt(i+1, len(s)); n >= 0 && n < len(s) {
+		s = s[:n]
+	}
+	t.Spend(len(s) / 2)
+	t.Scratch(len(s))
+	return []byte(s)
+}
+
+// verifySignature implements handle:verifySignature(hash, key, signature,
+// length, data, length). It returns true and nil, or false and a message.
+func verifySignature(t *vm.Thread) int {
+	u := t.Arg(3).Userdata()
+	if u == nil {
+		t.ArgTypeError(3, "key")
+		return 0
+	}
+	key, ok := u.Data.(*publicKey)
+	if !ok {
+		key = &publicKey{}
+	}
+	t.Spend(50_000 + key.size*key.size/4)
+	if problem := key.verify(t.CheckString(2), bytesArg(t, 4), bytesArg(t, 6)); problem != "" {
+		return t.Return(vm.Bool(false), t.String(problem))
+	}
+	return t.Return(vm.Bool(true), vm.Value{})
+}
+
+// verify returns "" if the signature is valid, and otherwise Envoy's message.
+func (k *publicKey) verify(hashName string, signature, data []byte) string {
+	hash, known := hashes[strings.ToLower(hashName)]
+	if !known {
+		return hashName + " is not supported."
+	}
+	h := hash.New()
+	h.Write(data)
+	switch key := k.key.(type) {
+	case *rsa.PublicKey:
+		if rsa.VerifyPKCS1v15(key, hash, h.Sum(nil), signature) == nil {
+			return ""
+		}
+	case *ecdsa.PublicKey:
+		if ecdsa.VerifyASN1(key, h.Sum(nil), signature) {
+			return ""
+		}
+	default:
+		return "Failed to initialize digest verify."
+	}
+	return "Failed to verify digital signature."
+}

@@ -1,0 +1,198 @@
+// Package lua implements Envoy's Lua filter, which users attach to a waypoint
+// with a TrafficExtension or an EnvoyFilter.
+//
+// The filter calls a script's envoy_on_request and envoy_on_response functions
+// with the objects that Envoy documents. Package vm is the interpreter.
+//
+// An ordinary script error is counted and logged, and the request continues, as
+// in Envoy. If a script exceeds one of the proxy's own limits, or fails on a
+// feature that only Envoy has, the request fails instead, because the script may
+// be a guard.
+//
+// Configuration: envoy.extensions.filters.http.lua.v3.Lua (default_source_code
+// or inline_code, source_codes, clear_route_cache, filter_context) and, on
+// routes, LuaPerRoute (disabled, name, source_code, filter_context). The filter
+// rejects a script that does not compile or whose top-level code fails. It
+// reports unsupported functions with their line numbers.
+//
+// Output: replies with the details lua_response or lua_aborted, the counters
+// http.lua.executions and http.lua.errors, and scripts' own statistics as
+// http.lua.NAME.
+//
+// This package is internal to the proxy and may change with any release: see
+// docs/reference/compatibility.md.
+package lua
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/deps"
+	"github.com/gowaypoint/gowaypoint/waypoint/xdsvalue"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
+)
+
+// HTTP returns the compiler of the filter.
+func HTTP(parts deps.Parts) filter.Compiler[filter.HTTP] {
+	o := parts.WithDefaults()
+	scripts := &scriptCache{o: o}
+	stats := newScriptStats(o.Stats)
+	out := filter.Of(func(name filter.Named, c *luav3.Lua) (filter.HTTP, error) {
+		f := &httpFilter{
+			Named: name, o: o, stats: stats, named: map[string]*program{},
+			context: c.GetFilterContext(), clearRoute: xdsvalue.Or(c.GetClearRouteCache(), true),
+			executions: o.Stats.Counter("http.lua.executions"), errors: o.Stats.Counter("http.lua.errors"),
+		}
+		return f, f.compile(c, scripts)
+	})
+	return filter.WithRoutes(out, func(c *luav3.LuaPerRoute) (any, error) {
+		code, err := scripts.get("", c.GetSourceCode())
+		return &perRoute{disabled: c.GetDisabled(), name: c.GetName(), code: code, context: c.GetFilterContext()}, err
+	})
+}
+
+// perRoute is the filter's configuration on a route.
+type perRoute struct {
+	disabled bool
+	name     string // a key of the filter's source_codes
+	code     *program
+	context  *structpb.Struct
+}
+
+// Notes lists the unsupported features that the route's script uses.
+func (r *perRoute) Notes() []string {
+	if r.code == nil {
+		return nil
+	}
+	return r.code.notes
+}
+
+// scriptCache shares a program between filters with the same name and source
+// text, so that its globals survive a configuration push. Two extensions with
+// the same text have different names, and so have separate globals.
+type scriptCache struct {
+	o        *deps.Parts
+	programs filter.Shared[scriptKey, program]
+}
+
+// scriptKey identifies a program. filter is "" for the script of a route.
+type scriptKey struct{ filter, source string }
+
+// get returns the program for a data source, or nil if d is nil.
+func (c *scriptCache) get(name string, d *corev3.DataSource) (*program, error) {
+	if d == nil {
+		return nil, nil
+	}
+	text, err := callout.Inline(d)
+	if err != nil {
+		return nil, err
+	}
+	source := string(text)
+	return c.programs.Get(scriptKey{name, source}, func() (*program, error) { return newProgram(source, c.o) })
+}
+
+type httpFilter struct {
+	filter.Named
+	o                  *deps.Parts
+	stats              *scriptStats
+	code               *program // nil if only routes have a script
+	named              map[string]*program
+	context            *structpb.Struct
+	clearRoute         bool
+	executions, errors *metrics.Counter
+
+	asyncCalls  atomic.Int64 // in flight
+	lastWarning atomic.Int64 // Unix time in seconds
+}
+
+func (f *httpFilter) compile(c *luav3.Lua, scripts *scriptCache) (err error) {
+	source := c.GetDefaultSourceCode()
+	if inline := c.GetInlineCode(); inline != "" { //nolint:staticcheck // It is deprecated but widely used.
+		if source != nil {
+			return errors.New("only one of inline_code and default_source_code may be set")
+		}
+		source = &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: inline}}
+	}
+	if f.code, err = scripts.get(f.Name(), source); err != nil {
+		return err
+	}
+	for name, d := range c.GetSourceCodes() {
+		if f.named[name], err = scripts.get(f.Name(), d); err != nil {
+			return fmt.Errorf("source_codes[%q]: %w", name, err)
+		}
+	}
+	return nil
+}
+
+// Notes lists the unsupported features that the filter's scripts use.
+func (f *httpFilter) Notes() (notes []string) {
+	if f.code != nil {
+		notes = append(notes, f.code.notes...)
+	}
+	for _, c := range f.named {
+		notes = append(notes, c.notes...)
+	}
+	return notes
+}
+
+// programFor returns the program for a request and its filter context. As in
+// Envoy, no script runs if the route names one that does not exist.
+func (f *httpFilter) programFor(x *filter.Exchange) (*program, *structpb.Struct) {
+	switch r, ok := x.PerRoute(f.Name()).(*perRoute); {
+	case !ok:
+		return f.code, f.context
+	case r.disabled:
+		return nil, nil
+	case r.name != "":
+		return f.named[r.name], cmp.Or(r.context, f.context)
+	default:
+		return cmp.Or(r.code, f.code), cmp.Or(r.context, f.context)
+	}
+}
+
+func (f *httpFilter) Request(x *filter.Exchange) filter.Action {
+	code, context := f.programFor(x)
+	if code == nil || !code.onRequest {
+		return filter.Continue
+	}
+	return (&call{f: f, x: x, context: context, head: x.Request}).run(code)
+}
+
+func (f *httpFilter) Response(x *filter.Exchange) {
+	f.applyPending(x)
+	if code, context := f.programFor(x); code != nil && code.onResponse {
+		(&call{f: f, x: x, context: context, head: x.Response, response: true}).run(code)
+	}
+}
+
+// ResponseAlone implements [filter.Bystander].
+func (f *httpFilter) ResponseAlone(x *filter.Exchange) { f.Response(x) }
+
+func (f *httpFilter) Finish(x *filter.Exchange) { f.applyPending(x) }
+
+// warn logs at most one line per second, because a script runs for every
+// request.
+func (f *httpFilter) warn(text, key string, value any) {
+	now := time.Now().Unix()
+	if last := f.lastWarning.Load(); last != now && f.lastWarning.CompareAndSwap(last, now) {
+		f.o.Log.Warn(text, "filter", f.Name(), key, value)
+	}
+}
+
+// luaName is the namespace in which Envoy looks for route metadata if there is
+// none under the filter's own name.
+const luaName = "envoy.filters.http.lua"
+
+func (f *httpFilter) metadata(m *corev3.Metadata) *structpb.Struct {
+	return cmp.Or(m.GetFilterMetadata()[f.Name()], m.GetFilterMetadata()[luaName])
+}

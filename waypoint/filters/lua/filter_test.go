@@ -1,0 +1,268 @@
+package lua
+
+import (
+	"bytes"
+	"fmt"
+	"log/slog"
+	"runtime"
+	"strconv"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/deps"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+func text(s string) *corev3.DataSource {
+	return &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: s}}
+}
+
+// build compiles a filter and returns it with its log.
+func build(t testing.TB, config proto.Message) (*httpFilter, *bytes.Buffer) {
+	t.Helper()
+	log := &bytes.Buffer{}
+	o := deps.Parts{Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: levelTrace}))}
+	return filtertest.Build(t, HTTP(o), luaName, config).(*httpFilter), log
+}
+
+func script(s string) *luav3.Lua { return &luav3.Lua{DefaultSourceCode: text(s)} }
+
+// got defines a Lua function that reports values in the header x-got.
+const got = "local function got(h, ...) local t = {...}; for i = 1, select('#', ...) do t[i] = tostring(t[i]) end; h:headers():replace('x-got', table.concat(t, ' ')) end\n"
+
+// The handle's methods behave as Envoy documents them.
+func TestRequest(t *testing.T) {
+	for _, c := range []struct{ what, script, want string }{
+		{"a header", `got(h, h:headers():get("X-A"))`, "1,2"},
+		{"a missing one", `got(h, (h:headers():get("x-b")))`, "nil"},
+		{"one of several lines", `local x = h:headers(); got(h, x:getAtIndex("x-a", 1), x:getAtIndex("x-a", 2), x:getNumValues("x-a"), x:getNumValues("x-b"))`, "2 nil 2 0"},
+		{"pseudo-headers", `local x = h:headers(); got(h, x:get(":method"), x:get(":path"), x:get(":authority"))`, "POST /shop/cart?id=7 shop.example"},
+		{"all headers", `local n = 0; for k, v in pairs(h:headers()) do n = n + 1; if k == "x-a" then n = n + 10 end end; got(h, n)`, "26"},
+		{"changes", `local x = h:headers(); x:add("x-c", "1"); x:add("x-c", "2"); x:replace("x-a", "z"); x:remove("x-c"); got(h, x:get("x-a"), (x:get("x-c")))`, "z nil"},
+		{"the body", `local b = h:body(); got(h, b:length(), b:getBytes(1, 3))`, "5 ell"},
+		{"dynamic metadata", `local d = h:streamInfo():dynamicMetadata(); d:set("a", "k", {x = {1, 2}, y = true}); got(h, d:get("a").k.x[2], d:get("a").k.y, d:get("b"))`, "2 true nil"},
+		{"all metadata", `local d = h:streamInfo():dynamicMetadata(); d:set("a", "k", 1); for k, v in pairs(d) do got(h, k, v.k) end`, "a 1"},
+		{"peer identity", `local s = h:streamInfo():downstreamSslConnection(); got(h, s:peerCertificatePresented(), s:uriSanPeerCertificate()[1])`, "true " + filtertest.Principal},
+		{"addresses", `local i = h:streamInfo(); got(h, i:downstreamLocalAddress(), i:downstreamRemoteAddress(), i:downstreamDirectRemoteAddress())`, "10.96.0.10:80 10.0.0.1:4321 10.0.0.1:4321"},
+		{"base64", `got(h, h:base64Escape("a?b>"))`, "YT9iPg=="},
+		{"time", `got(h, #h:timestampString(EnvoyTimestampResolution.MICROSECOND) - #h:timestampString(), h:timestamp() > 1e12)`, "3 true"},
+		{"context", `got(h, h:filterContext():get("tier"))`, "gold"},
+		{"LuaJIT's bit", `got(h, bit.band(255, 0x0f), bit.tohex(bit.bxor(1, 3), 4), bit.bnot(0), bit.rshift(-1, 28))`, "15 0002 -1 15"},
+		{"text", `got(h, ("a" .. 1 .. "b"):upper(), string.format("%05.1f|%s", 2.25, "x"), (string.gsub("a=1&b=2", "(%w)=", "%1:")))`, "A1B 002.3|x a:1&b:2"},
+		{"statistics", `local s = h:stats(); local g = s:gauge("g"); g:set(5); g:inc(); g:sub(2); s:histogram("h", "ms"):recordValue(1); local c = s:counter("c"); local n = c:value(); c:inc(); c:add(2); got(h, g:value(), c:value() - n)`, "4 3"},
+		{"filter state", `local s = h:streamInfo():filterState(); s:set("k", "envoy.string", "v"); got(h, s:get("k"))`, "v"},
+		{"a replaced path", `h:headers():replace(":path", "/new"); got(h, h:headers():get(":path"))`, "/new"},
+	} {
+		t.Run(c.what, func(t *testing.T) {
+			config := script(got + "function envoy_on_request(h) " + c.script + " end")
+			config.FilterContext = filtertest.Parse(t, &luav3.Lua{}, `{"filter_context": {"tier": "gold"}}`).GetFilterContext()
+			f, log := build(t, config)
+			for range 2 { // The second request reuses the state.
+				x := filtertest.New("POST", "/shop/cart?id=7", "x-a: 1", "x-a: 2")
+				filtertest.LifeOf(x).Body = []byte("hello")
+				if action := f.Request(x); action != filter.Continue {
+					t.Errorf("action %v", action)
+				}
+				if v, _ := x.Request.Get("x-got"); v != c.want || log.Len() > 0 {
+					t.Errorf("got %q, want %q\n%s", v, c.want, log)
+				}
+			}
+		})
+	}
+}
+
+func TestRespond(t *testing.T) {
+	f, log := build(t, script(`function envoy_on_request(h) h:respond({[":status"] = "403", ["X-Why"] = {"a", "b"}, ["Content-Length"] = "9"}, "no"); h:logErr("never") end`))
+	x := filtertest.New("GET", "/")
+	action := f.Request(x)
+	r := x.TakeReply()
+	if action != filter.Stop || r.Status != 403 || r.Body != "no" || fmt.Sprint(r.Headers) != "[x-why a x-why b]" || log.Len() > 0 {
+		t.Errorf("action %v, reply %+v, log %s", action, r, log)
+	}
+}
+
+// respond ends the script even inside pcall. The globals survive that and
+// garbage collections.
+func TestGlobalsPersist(t *testing.T) {
+	f, log := build(t, script(`n = 0; function envoy_on_request(h) n = n + 1; pcall(h.respond, h, {[":status"] = "429"}, n); h:logErr("never") end`))
+	for i := 1; i <= 3; i++ {
+		x := filtertest.New("GET", "/")
+		if f.Request(x) != filter.Stop || log.Len() > 0 {
+			t.Fatal("the request continued", log)
+		}
+		if got := x.TakeReply().Body; got != strconv.Itoa(i) {
+			t.Errorf("request %d: the counter is %s", i, got)
+		}
+		runtime.GC()
+		runtime.GC()
+	}
+}
+
+// The status behaves like the other pseudo-headers.
+func TestStatusByIndex(t *testing.T) {
+	f, _ := build(t, script(got+`function envoy_on_response(h) local x = h:headers(); got(h, x:getNumValues(":status"), x:getAtIndex(":status", 0), (x:getAtIndex(":status", -1))) end`))
+	x := filtertest.New("GET", "/")
+	x.Response = &message.Head{Status: 404}
+	f.Response(x)
+	if v, _ := x.Response.Get("x-got"); v != "1 404 nil" {
+		t.Errorf("%q", v)
+	}
+}
+
+// Metadata that a script sets while the body streams reaches the access log.
+func TestMetadataFromStreamingBody(t *testing.T) {
+	f, log := build(t, script(`
+		function envoy_on_request(h)
+			local all = ""
+			assert(pcall(function() for chunk in h:bodyChunks() do all = all .. chunk:getBytes(0, chunk:length()) end end))
+			h:streamInfo():dynamicMetadata():set("audit", "body", h:headers():get(":path") .. all)
+		end`))
+	x := filtertest.New("POST", "/")
+	filtertest.LifeOf(x).Body = []byte{}
+	f.Request(x)
+	if _, err := filtertest.Pass(x, nil, "ab", "cd"); err != nil || x.Metadata.Get("audit", "body") != nil {
+		t.Errorf("%v, or the request is changed from its body's goroutine", err)
+	}
+	f.Finish(x)
+	if got := x.Metadata.Get("audit", "body").GetStringValue(); got != "/abcd" {
+		t.Errorf("%q %s", got, log)
+	}
+}
+
+func TestResponse(t *testing.T) {
+	f, log := build(t, script(`
+		function envoy_on_response(h)
+			if h:headers():get(":status") == "404" then h:headers():replace(":status", "410") end
+			h:headers():remove("server")
+			h:body():setBytes("gone")
+		end`))
+	x := filtertest.New("GET", "/")
+	x.Response = &message.Head{Status: 404}
+	x.Response.Fields.Append("server", "a")
+	x.Response.Fields.Append("content-length", "9")
+	filtertest.LifeOf(x).Body = []byte("not found")
+	f.Response(x)
+	body := string(filtertest.LifeOf(x).Set)
+	length, _ := x.Response.Get("content-length")
+	if _, server := x.Response.Get("server"); x.Response.Status != 410 || server || body != "gone" || length != "4" || log.Len() > 0 {
+		t.Errorf("%+v, %q, %s", x.Response, body, log)
+	}
+}
+
+// A script can change each chunk, and the last one even after the loop.
+func TestBodyChunks(t *testing.T) {
+	f, log := build(t, script(`
+		function envoy_on_response(h)
+			local n, last = 0, nil
+			for chunk in h:bodyChunks() do
+				n = n + chunk:length()
+				chunk:setBytes(chunk:getBytes(0, chunk:length()):upper())
+				last = chunk
+			end
+			last:setBytes("(" .. n .. ")")
+			h:logInfo(tostring(h:trailers()))
+		end`))
+	x := filtertest.New("GET", "/")
+	x.Response = &message.Head{Status: 200}
+	x.Response.Fields.Append("content-length", "6")
+	filtertest.LifeOf(x).Body = []byte{}
+	f.Response(x)
+	body, err := filtertest.Pass(x, nil, "ab", "cd", "ef")
+	if _, length := x.Response.Get("content-length"); length || body != "ABCDEF(6)" || err != nil || !strings.Contains(log.String(), `"script log: nil"`) {
+		t.Errorf("%q, %v, %s", body, err, log)
+	}
+}
+
+// An ordinary error is logged and counted, and the request continues.
+func TestScriptErrorsContinue(t *testing.T) {
+	for source, want := range map[string]string{
+		`h.x.y = 1`:     "script:1: attempt to index field 'x' (a nil value)",
+		`error("mine")`: "mine",
+		`error({})`:     "error object is a table",
+		`local function f() return 1 + f() end f()`:         "stack overflow",
+		`("%999999999d"):format(1)`:                         "invalid option",
+		`h:respond({[":status"] = "100"}, "")`:              "200-599",
+		`h:httpCall("none", {}, "")`:                        "cluster invalid",
+		`h.headers()`:                                       "object expected",
+		`coroutine.yield()`:                                 "unexpected yield",
+		`assert(loadstring("\27Lua"))`:                      "unexpected symbol",
+		`assert(not pcall(require, "ffi")) error("caught")`: "caught",
+	} {
+		f, log := build(t, script("function envoy_on_request(h) "+source+" end"))
+		if action := f.Request(filtertest.New("GET", "/")); action != filter.Continue || f.errors.Value() != 1 {
+			t.Errorf("%s: action %v, %d errors", source, action, f.errors.Value())
+		}
+		if !strings.Contains(log.String(), want) || !strings.Contains(log.String(), "the request continues") {
+			t.Errorf("%s: log %s, want %q", source, log, want)
+		}
+	}
+}
+
+// Invalid scripts are rejected, and unsupported features are reported.
+func TestCompile(t *testing.T) {
+	for _, s := range []string{"function envoy_on_request(h", "error('at once')", "while true do end"} {
+		if _, err := HTTP(deps.Parts{Stats: metrics.NewStats()}).New("lua", script(s)); err == nil {
+			t.Errorf("%q was accepted", s)
+		}
+	}
+	f, _ := build(t, script("function envoy_on_request(h)\n  if false then io.open('x') end\n  h:setUpstreamOverrideHost('a')\nend"))
+	if notes := fmt.Sprint(f.Notes()); !strings.Contains(notes, "line 2: io.open is not supported") || !strings.Contains(notes, "line 3: setUpstreamOverrideHost") {
+		t.Errorf("notes %s", notes)
+	}
+}
+
+func TestRoutes(t *testing.T) {
+	config := script("function envoy_on_request(h) h:headers():add('x-by', 'filter') end")
+	config.SourceCodes = map[string]*corev3.DataSource{"other.lua": text("function envoy_on_request(h) h:headers():add('x-by', 'other') end")}
+	f, _ := build(t, config)
+	for route, want := range map[string]string{
+		`{}`: "filter", `{"disabled": true}`: "", `{"name": "other.lua"}`: "other", `{"name": "none"}`: "",
+		`{"source_code": {"inline_string": "function envoy_on_request(h) h:headers():add('x-by', h:filterContext():get('a')) end"}, "filter_context": {"a": "route"}}`: "route",
+	} {
+		c, err := HTTP(*f.o).NewRoute(filtertest.Parse(t, &luav3.LuaPerRoute{}, route))
+		if err != nil {
+			t.Errorf("%s: %v", route, err)
+			continue
+		}
+		x := filtertest.New("GET", "/")
+		filtertest.Route(x, c)
+		f.Request(x)
+		if got, _ := x.Request.Get("x-by"); got != want {
+			t.Errorf("%s: %q, want %q", route, got, want)
+		}
+	}
+}
+
+// A filter keeps its globals when it is compiled again, but does not share them
+// with another filter that has the same script.
+func TestSharedCode(t *testing.T) {
+	c := HTTP(deps.Parts{Stats: metrics.NewStats()})
+	var filters []filter.HTTP
+	var counts string
+	for _, name := range []string{"a", "a", "b"} {
+		f := filtertest.Build(t, c, name, script(`n = 0 function envoy_on_request(h) n = n + 1 h:respond({[":status"] = "200"}, n) end`))
+		x := filtertest.New("GET", "/")
+		f.Request(x)
+		filters, counts = append(filters, f), counts+x.TakeReply().Body
+	}
+	if shared := filters[0].(*httpFilter).code == filters[1].(*httpFilter).code; !shared || counts != "121" {
+		t.Errorf("shared %v, counters %s", shared, counts)
+	}
+}
+
+func BenchmarkTwoHeaders(b *testing.B) {
+	f, _ := build(b, script(`function envoy_on_request(h) local x = h:headers(); x:replace("x-b", string.sub(x:get("x-a"), 1, 3)) end`))
+	x := filtertest.New("GET", "/", "x-a: value")
+	b.ReportAllocs()
+	for b.Loop() {
+		f.Request(x)
+	}
+}

@@ -1,0 +1,155 @@
+package lua
+
+import (
+	"strings"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+)
+
+// fields is a script's view of headers or trailers.
+type fields struct {
+	call     *call
+	trailers *header.Fields // nil for headers
+	request  bool           // the request's headers, seen from envoy_on_response
+}
+
+// lineSize is the memory of a header line without its name and value, in bytes.
+const lineSize = 96
+
+// headersOf returns the receiver's headers, and charges for searching them.
+func headersOf(t *vm.Thread) (*call, callout.Headers) {
+	f := receiver[*fields](t)
+	c := f.call.checkScope(t)
+	h := callout.Of(c.head)
+	if f.trailers != nil {
+		h = callout.Headers{Fields: f.trailers}
+	} else if f.request {
+		h = callout.Of(c.x.Request)
+	}
+	t.Spend(h.Fields.Len())
+	return c, h
+}
+
+// headersToChange is headersOf for methods that modify the headers.
+func headersToChange(t *vm.Thread) (*call, callout.Headers) {
+	c, h := headersOf(t)
+	if h.Head != nil {
+		c.checkUnsent(t, "modify the headers")
+		c.headersChanged = true
+	}
+	return c, h
+}
+
+func headerName(t *vm.Thread) string {
+	name := t.CheckString(2)
+	t.Spend(len(name) / 4)
+	return strings.ToLower(name)
+}
+
+func headerMethods() vm.Library {
+	return vm.Library{
+		"get": func(t *vm.Thread) int {
+			_, h := headersOf(t)
+			v, ok := h.Joined(headerName(t))
+			return optional(t, v, ok)
+		},
+		"getAtIndex": func(t *vm.Thread) int {
+			_, h := headersOf(t)
+			v, ok := h.Get(headerName(t), t.CheckInt(3))
+			return optional(t, v, ok)
+		},
+		"getNumValues": func(t *vm.Thread) int {
+			_, h := headersOf(t)
+			for name, n := headerName(t), 0; ; n++ {
+				if _, ok := h.Get(name, n); !ok {
+					return t.Return(vm.Int(n))
+				}
+				t.Spend(h.Fields.Len())
+			}
+		},
+		"add":     func(t *vm.Thread) int { return setHeader(t, true) },
+		"replace": func(t *vm.Thread) int { return setHeader(t, false) },
+		"remove": func(t *vm.Thread) int {
+			_, h := headersToChange(t)
+			h.Del(headerName(t))
+			return 0
+		},
+		"setHttp1ReasonPhrase": noEffect, "__pairs": headerPairs,
+	}
+}
+
+// setHeader implements add and replace. Envoy accepts an invalid header here and
+// runs the rest of the script. Treating it as an ordinary error would therefore
+// let a client skip a guard, so the request fails.
+func setHeader(t *vm.Thread, add bool) int {
+	c, h := headersToChange(t)
+	name, value := headerName(t), t.CheckString(3)
+	t.Spend(len(value) / 4)
+	if old, ok := h.Get(name, 0); ok && !add {
+		c.keep(t, max(len(value)-len(old), 0))
+	} else {
+		c.keep(t, lineSize+len(name)+len(value))
+	}
+	if strings.ContainsAny(value, "\r\n\x00") {
+		abortf("invalid value for header %.100q: it contains a line break or a NUL byte", name)
+	}
+	switch outcome := h.Set(name, value, add); {
+	case outcome == callout.BadPseudo:
+		abortf("cannot set pseudo-header %.100q to %.100q", name, value)
+	case outcome == callout.BadLine:
+		abortf("invalid name or value of header %.100q", name)
+	case outcome == callout.Frames && name != "content-length": // setBytes keeps that one up to date.
+		c.f.warn("ignoring a connection-level header that a Lua script set", "header", name)
+	}
+	return 0
+}
+
+// headerPairs iterates over a copy, so the script may change the headers
+// meanwhile, which Envoy forbids.
+func headerPairs(t *vm.Thread) int {
+	_, h := headersOf(t)
+	lines := t.NewTable(2*h.Fields.Len()+8, 0)
+	t.Push(lines.Value())
+	h.Lines(func(name, value string) {
+		t.Append(lines, t.String(name))
+		t.Append(lines, t.String(value))
+	})
+	done := 0
+	return t.Return(t.Function(func(t *vm.Thread) int {
+		if done == lines.Len() {
+			return 0
+		}
+		done += 2
+		return t.Return(lines.Get(vm.Int(done-1)), lines.Get(vm.Int(done)))
+	}, lines.Value()))
+}
+
+// eachHeader calls yield for each header in a table of the script, whose values
+// are strings or lists of strings. It returns the memory of these lines in bytes.
+func eachHeader(t *vm.Thread, headers *vm.Table, yield func(name, value string)) (size int) {
+	line := func(key, value vm.Value) {
+		name, nameOK := key.Text()
+		text, valueOK := value.Text()
+		if !nameOK || !valueOK {
+			t.Errorf("invalid header table: names must be strings, and values must be strings or lists of strings")
+		}
+		n := lineSize + len(name) + len(text)
+		t.Spend(n / 4)
+		t.Scratch(n)
+		size += n
+		yield(strings.ToLower(name), text)
+	}
+	for key, value := t.Next(headers, vm.Value{}); !key.IsNil(); key, value = t.Next(headers, key) {
+		list := value.Table()
+		if list == nil {
+			line(key, value)
+			continue
+		}
+		for i, element := t.Next(list, vm.Value{}); !i.IsNil(); i, element = t.Next(list, i) {
+			line(key, element)
+		}
+	}
+	return size
+}

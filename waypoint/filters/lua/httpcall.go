@@ -1,0 +1,235 @@
+package lua
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callout"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/rpc"
+)
+
+const (
+	// maxAsyncCalls limits a filter's asynchronous calls in flight. It acts like a
+	// circuit breaker: the script never learns how such a call ends, so dropping
+	// one cannot change a decision.
+	maxAsyncCalls = 100
+	// asyncCallSize is the memory of a call's goroutine and stream, in bytes.
+	asyncCallSize = 16 << 10
+	// fallbackTimeout applies to a call without a timeout that the client's
+	// disconnection cannot cancel.
+	fallbackTimeout = 15 * time.Second
+)
+
+// outboundCall is a request that a script sends with httpCall.
+type outboundCall struct {
+	clusters   *cluster.Manager
+	cluster    string
+	head       *message.Head
+	body       []byte
+	timeout    time.Duration
+	async      bool
+	duplicates bool // return repeated response headers as lists
+
+	program  *program // its account must outlive the call
+	reserved int
+}
+
+// httpCall implements handle:httpCall(cluster, headers, body, timeout,
+// asynchronous). A table of options may replace the last two arguments.
+func httpCall(t *vm.Thread) int {
+	c := callOf(t)
+	t.Spend(5000)
+	o := &outboundCall{clusters: c.f.o.Clusters, cluster: t.CheckString(2), program: c.state.program}
+	if o.clusters == nil || o.clusters.Get(o.cluster) == nil {
+		t.Errorf("http call cluster invalid. Must be configured")
+	}
+	size := o.readHeaders(t)
+	body := t.OptString(4, "")
+	o.readOptions(t)
+	t.SpendBytes(len(body))
+	t.Scratch(len(body))
+	o.body = []byte(body)
+
+	c.x.Trace(o.head)
+	o.head.Fields.Set(header.XEnvoyInternal, "true")
+	if o.timeout > 0 {
+		o.head.Fields.Set(header.XEnvoyExpectedRqTimeoutMs, strconv.FormatInt(o.timeout.Milliseconds(), 10))
+	} else if o.async || c.pending != nil {
+		o.timeout = fallbackTimeout
+	}
+	if o.async {
+		c.f.startAsync(o, size+len(body))
+		return 0
+	}
+	return o.wait(t, c)
+}
+
+// readHeaders reads the request's headers and returns their size in bytes.
+func (o *outboundCall) readHeaders(t *vm.Thread) int {
+	h := &message.Head{Scheme: "http"}
+	size := eachHeader(t, t.CheckTable(3), func(name, value string) {
+		switch {
+		case name == ":method":
+			h.Method = value
+		case name == ":path":
+			h.Path = value
+		case name == ":authority", name == "host":
+			h.Authority = value
+		case name == ":scheme":
+			h.Scheme = value
+		case !callout.Valid(name, value): // See setHeader.
+			abortf("invalid name or value of header %.100q", name)
+		case !callout.Framing(name):
+			h.Fields.Append(name, value)
+		}
+	})
+	if h.Method == "" || h.Path == "" || h.Authority == "" {
+		t.Errorf("http call headers must include ':path', ':method', and ':authority'")
+	}
+	if !callout.Valid(h.Method, h.Path+h.Authority) {
+		abortf("invalid character in ':path', ':method' or ':authority'")
+	}
+	o.head = h
+	return size
+}
+
+func (o *outboundCall) readOptions(t *vm.Thread) {
+	timeout := t.Arg(5)
+	if options := timeout.Table(); options != nil {
+		timeout = options.Field("timeout_ms")
+		o.async = options.Field("asynchronous").Truthy()
+		o.duplicates = options.Field("return_duplicate_headers").Truthy()
+	} else {
+		o.async = t.Arg(6).Truthy()
+	}
+	ms, _ := timeout.Float() // It may be a string from a header or the environment.
+	if ms < 0 {
+		t.Errorf("http call timeout must be >= 0")
+	}
+	o.timeout = time.Duration(min(ms, math.MaxInt32) * float64(time.Millisecond))
+}
+
+func (o *outboundCall) reserve(n int) bool {
+	ok := o.program.memory.Reserve(n)
+	if ok {
+		o.reserved += n
+	}
+	return ok
+}
+
+func (o *outboundCall) release() { o.program.memory.Release(o.reserved) }
+
+// do sends the request. Only the script's memory limits the response.
+func (o *outboundCall) do(ctx context.Context) (*message.Head, []byte, error) {
+	limit := rpc.BodyLimit{Bytes: math.MaxInt32, Reserve: o.reserve}
+	return rpc.DoLimited(ctx, o.clusters, o.cluster, o.head, o.body, limit)
+}
+
+// wait makes the call and pushes the response's headers and body. As in Envoy,
+// a call that fails gets a synthetic 503 or 504 response.
+func (o *outboundCall) wait(t *vm.Thread, c *call) int {
+	defer o.release()
+	var head *message.Head
+	var body []byte
+	var err error
+	start := time.Now()
+	t.Wait(func() {
+		err = callout.Wait(c.x, o.timeout, func(ctx context.Context) (err error) {
+			head, body, err = o.do(ctx)
+			return err
+		})
+	})
+	switch {
+	case errors.Is(err, callout.ErrGone) && c.response:
+		// The cause may be a timeout. The client must not get a response that the
+		// script has not finished.
+		c.end(c.x.Reply(filter.Reply{
+			Status: http.StatusGatewayTimeout, Details: "lua_aborted", Cause: failures.NoAnswer,
+			Why: "the request timed out or was canceled while a Lua script waited for an HTTP call",
+		}))
+	case errors.Is(err, callout.ErrGone):
+		c.end(filter.Abandon)
+	case errors.Is(err, rpc.ErrNoMemory), errors.Is(err, rpc.ErrResponseTooLarge):
+		vm.Abort(vm.ErrMemory)
+	case errors.Is(err, context.DeadlineExceeded):
+		head, body = &message.Head{Status: http.StatusGatewayTimeout}, []byte("upstream request timeout")
+	case errors.Is(err, cluster.ErrNoHealthyHost):
+		head, body = &message.Head{Status: http.StatusServiceUnavailable}, []byte("no healthy upstream")
+	case err != nil:
+		reason := "connection termination"
+		if _, ok := errors.AsType[*cluster.ConnectError](err); ok {
+			reason = "remote connection failure"
+		}
+		head = &message.Head{Status: http.StatusServiceUnavailable}
+		body = []byte("upstream connect error or disconnect/reset before headers. reset reason: " + reason)
+	default:
+		head.Fields.Set(header.XEnvoyUpstreamServiceTime, strconv.FormatInt(time.Since(start).Milliseconds(), 10))
+	}
+	o.pushHeaders(t, head)
+	if len(body) == 0 {
+		return 1 + t.Return(vm.Value{})
+	}
+	if c.pending == nil { // Otherwise nothing would end an endless loop of calls.
+		t.Grant(stepsPerByte * len(body))
+	}
+	return 1 + t.Return(t.Bytes(body))
+}
+
+// pushHeaders pushes the response's headers as a table. Of a repeated header it
+// keeps the last value, unless the script has requested all of them.
+func (o *outboundCall) pushHeaders(t *vm.Thread, h *message.Head) {
+	table := t.NewTable(0, h.Fields.Len()+1)
+	t.Push(table.Value())
+	callout.Of(h).Lines(func(name, text string) {
+		value := t.String(text)
+		if earlier := table.Field(name); o.duplicates && !earlier.IsNil() {
+			list := earlier.Table()
+			if list == nil {
+				list = t.NewTable(2, 0)
+				t.Append(list, earlier)
+			}
+			t.Append(list, value)
+			value = list.Value()
+		}
+		t.SetField(table, name, value)
+	})
+}
+
+// startAsync starts a call whose request has the given size, and ignores its
+// result.
+func (f *httpFilter) startAsync(o *outboundCall, size int) {
+	if !o.reserve(asyncCallSize + size) {
+		vm.Abort(vm.ErrMemory)
+	}
+	if f.asyncCalls.Add(1) > maxAsyncCalls {
+		f.asyncCalls.Add(-1)
+		o.release()
+		f.errors.Inc()
+		f.warn("dropping an asynchronous HTTP call of a Lua script", "err",
+			fmt.Errorf("%d calls are in flight", maxAsyncCalls))
+		return
+	}
+	go func() {
+		defer f.asyncCalls.Add(-1)
+		defer o.release()
+		defer func() {
+			if r := recover(); r != nil {
+				f.warn("an asynchronous HTTP call of a Lua script panicked", "err", r)
+			}
+		}()
+		ctx, cancel := context.WithTimeout(context.Background(), o.timeout)
+		defer cancel()
+		_, _, _ = o.do(ctx)
+	}()
+}

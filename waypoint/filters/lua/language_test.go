@@ -1,0 +1,60 @@
+package lua
+
+import (
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
+)
+
+// testdata/language.txt has the results of Envoy's LuaJIT.
+func TestLanguage(t *testing.T) {
+	table, err := os.ReadFile("testdata/language.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	frame, err := os.ReadFile("testdata/language.lua")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for line := range strings.Lines(string(table)) {
+		expression, quoted, ok := strings.Cut(strings.TrimSpace(line), "  =>  ")
+		if !ok {
+			continue
+		}
+		want, err := strconv.Unquote(quoted)
+		if err != nil {
+			t.Fatal(line, err)
+		}
+		f, log := build(t, script(strings.Replace(string(frame), "EXPRESSION", expression, 1)))
+		x := filtertest.New("GET", "/")
+		f.Request(x)
+		if got := x.TakeReply().Body; got != want {
+			t.Errorf("%s\n got %q\nwant %q %s", expression, got, want, log)
+		}
+	}
+}
+
+// No subject or pattern that a client chooses may cause an internal error.
+func FuzzText(f *testing.F) {
+	for _, seed := range [][2]string{{"a=1; b=(2)", "(%w+)=%b()"}, {"x y", "%f[%w]()[^%s-]-%1"}, {"", "[]"}, {"%5.2s", "%"}, {`"\x4"\z`, "--[=[\n'\\u{"}} {
+		f.Add(seed[0], seed[1])
+	}
+	lua, log := build(f, script(`function envoy_on_request(h)
+		local a, b = h:headers():get("a"), h:headers():get("b")
+		for _, f in ipairs{string.find, string.match, string.format, os.date, tonumber, loadstring, function() return a:gsub(b, b) end, function() return a:gmatch(b)() end} do
+			pcall(f, a, b)
+		end
+	end`))
+	f.Fuzz(func(t *testing.T, a, b string) {
+		log.Reset()
+		x := filtertest.New("GET", "/", "a: "+a, "b: "+b)
+		lua.Request(x)
+		if why := x.TakeReply().Why; strings.Contains(why, vm.ErrInternal.Error()) {
+			t.Error(why)
+		}
+	})
+}

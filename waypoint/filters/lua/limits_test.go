@@ -1,0 +1,298 @@
+package lua
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"net/netip"
+	"runtime"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/deps"
+	"github.com/gowaypoint/gowaypoint/waypoint/h2"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// buildSmall compiles a filter with the budget of a 64 MiB pod, of which filters
+// may hold 8 MiB. It also lowers the step limit, to keep the tests quick.
+func buildSmall(t *testing.T, source string) (*httpFilter, *h2.Budget) {
+	t.Helper()
+	budget := h2.NewBudget(16 << 20)
+	f := filtertest.Build(t, HTTP(deps.Parts{Stats: metrics.NewStats(), Budget: budget}), luaName, script(source)).(*httpFilter)
+	f.code.steps = 5_000_000
+	return f, budget
+}
+
+// idleSize is more than a state reserves between requests.
+const idleSize = 150 << 10
+
+func post(body []byte) *filter.Exchange {
+	x := filtertest.New("POST", "/")
+	filtertest.LifeOf(x).Body = body
+	return x
+}
+
+// One of the proxy's own limits fails the request, whichever part of it the
+// script is processing, and releases the memory.
+func TestLimitsFailTheRequest(t *testing.T) {
+	const big = `local big = ("x"):rep(1e5) `
+	for source, status := range map[string]int{
+		`while true do end`: 500,
+		`while true do pcall(function() while true do end end) end`:                                    500,
+		`local function f() coroutine.wrap(f)() end pcall(f)`:                                          500,
+		`pcall(function() for i = 1, 1e5 do h:stats():counter("c" .. i) end end)`:                      500,
+		`pcall(string.rep, "x", 1e8)`:                                                                  503,
+		`local t = {} for i = 1, 1e9 do t[i] = {} end`:                                                 503,
+		big + `for i = 1, 1e9 do h:streamInfo():filterState():set(i, "envoy.string", big .. i) end`:    503,
+		big + `for i = 1, 1e9 do h:streamInfo():dynamicMetadata():set("a", i, big) end`:                503,
+		`local t = {} for i = 1, 40 do t = {t, t} end h:streamInfo():dynamicMetadata():set("a", 1, t)`: 503,
+		// In Envoy these succeed, and the rest of the script runs.
+		`io.open("/etc/token")`:     500,
+		`os.execute("true")`:        500,
+		`require("ffi")`:            500,
+		`h:stats():gauge("errors")`: 500,
+	} {
+		t.Run(source, func(t *testing.T) {
+			f, budget := buildSmall(t, fmt.Sprintf(`
+				local function run(h)
+					if h:headers():get("stream") then for _ in h:bodyChunks() do break end end
+					%s
+				end
+				envoy_on_request, envoy_on_response = run, run`, source))
+			x := filtertest.New("GET", "/")
+			if action, reply := f.Request(x), x.TakeReply(); action != filter.Stop || reply.Status != status {
+				t.Errorf("request: action %v, reply %+v", action, reply)
+			}
+
+			x = filtertest.New("GET", "/")
+			x.Response = &message.Head{Status: 200}
+			f.Response(x)
+			if reply := x.TakeReply(); reply.Status != status {
+				t.Errorf("response: reply %+v", reply)
+			}
+
+			x = post([]byte{})
+			x.Request.Fields.Append("stream", "1")
+			f.Request(x)
+			passed, err := filtertest.Pass(x, nil, "secret")
+			if reply, ok := errors.AsType[*filter.Reply](err); !ok || reply.Status != status || passed != "" {
+				t.Errorf("stream: passed %q, error %v", passed, err)
+			}
+			if filtertest.LifeOf(x).End(); budget.Held() > idleSize {
+				t.Errorf("%d bytes are still reserved", budget.Held())
+			}
+		})
+	}
+}
+
+func TestHeadersThatFailTheRequest(t *testing.T) {
+	for source, status := range map[string]int{
+		`pcall(function() h:headers():add("a", "b\r\nc: d") end)`:            500,
+		`h:headers():add("a b", "c")`:                                        500,
+		`h:headers():replace(":path", "no path")`:                            500,
+		`local s = ("x"):rep(1e5) while true do h:headers():add("a", s) end`: 503,
+	} {
+		f, _ := buildSmall(t, "function envoy_on_request(h) "+source+" end")
+		x := filtertest.New("GET", "/")
+		if action, reply := f.Request(x), x.TakeReply(); action != filter.Stop || reply.Status != status {
+			t.Errorf("%s: action %v, reply %+v", source, action, reply)
+		}
+	}
+}
+
+// The step limit grows with the body, so padding does not disable a guard.
+func TestGuardScansLargeBody(t *testing.T) {
+	f, _ := buildSmall(t, `function envoy_on_request(h)
+		local b = h:body()
+		local text = b:getBytes(0, b:length())
+		for i = 1, #text do
+			if text:byte(i) == 33 then h:respond({[":status"] = "403"}, "no") end
+		end
+	end`)
+	x := post(append(bytes.Repeat([]byte("a"), 900_000), '!'))
+	if f.Request(x); x.TakeReply().Status != 403 {
+		t.Error("the guard did not deny the request")
+	}
+}
+
+func TestSparseTablesAreSmall(t *testing.T) {
+	f, _ := buildSmall(t, `function envoy_on_request(h)
+		local all = {}
+		for i = 1, 40 do local seen = {}; seen[1000000] = true; all[i] = seen end
+	end`)
+	if x := filtertest.New("GET", "/"); f.Request(x) != filter.Continue || f.errors.Value() != 0 {
+		t.Errorf("reply %+v", x.TakeReply())
+	}
+}
+
+// A body that the script has set stays reserved until the request is over.
+func TestReplacedBodyIsReserved(t *testing.T) {
+	f, _ := buildSmall(t, `function envoy_on_request(h) h:body():setBytes(("x"):rep(1e6)) end`)
+	x := post([]byte("a"))
+	if life := filtertest.LifeOf(x); f.Request(x) != filter.Continue || life.Held < 1e6 || len(life.Set) != 1e6 {
+		t.Errorf("%d bytes are reserved for a body of %d", life.Held, len(life.Set))
+	}
+	x = post([]byte("a"))
+	filtertest.LifeOf(x).Full = true
+	if f.Request(x); x.TakeReply().Status != 503 {
+		t.Error("the body was accepted without memory")
+	}
+}
+
+// Slow uploads that a script accumulates share its budget. Those that do not fit
+// fail, and all memory is released in the end.
+func TestWaitingScriptsShareTheBudget(t *testing.T) {
+	f, budget := buildSmall(t, `function envoy_on_request(h)
+		local chunks = {}
+		for chunk in h:bodyChunks() do chunks[#chunks + 1] = chunk:getBytes(0, chunk:length()) end
+	end`)
+	var open []*filtertest.Life
+	chunk, failed := make([]byte, 32<<10), 0
+	for range 100 {
+		x := post([]byte{})
+		f.Request(x)
+		life := filtertest.LifeOf(x)
+		var err error
+		for i := 0; i < 8 && err == nil; i++ {
+			_, err = life.Bodies[0].Data(chunk, nil)
+		}
+		if err == nil {
+			open = append(open, life)
+		} else {
+			failed++
+			life.End()
+		}
+	}
+	if held := budget.Held(); failed == 0 || len(open) < 15 || held < int64(len(open))*8*32<<10 || held > 6<<20 {
+		t.Errorf("%d uploads hold %d bytes, and %d have failed", len(open), held, failed)
+	}
+	for _, life := range open {
+		life.End()
+	}
+	if budget.Held() > idleSize {
+		t.Errorf("%d bytes are still reserved", budget.Held())
+	}
+}
+
+// Memory that other requests hold must not stop a small script.
+func TestSmallScriptRunsWithFullBudget(t *testing.T) {
+	f, budget := buildSmall(t, `function envoy_on_request(h) h:headers():replace("a", ("x"):rep(100)) end`)
+	f.Request(filtertest.New("GET", "/"))
+	budget.Hold(budget.Capacity() - budget.Held())
+	for i := range 2000 {
+		if f.Request(filtertest.New("GET", "/")) != filter.Continue {
+			t.Fatalf("request %d failed", i)
+		}
+	}
+}
+
+// A script that leaks gets a new state instead of failing forever.
+func TestLeakResetsTheState(t *testing.T) {
+	f, budget := buildSmall(t, `leaked = {} function envoy_on_request(h) leaked[#leaked + 1] = ("x"):rep(1e5) end`)
+	for i := range 200 {
+		if f.Request(filtertest.New("GET", "/")) != filter.Continue {
+			t.Fatalf("request %d failed with %d bytes reserved", i, budget.Held())
+		}
+	}
+	if f.errors.Value() == 0 {
+		t.Error("no reset was counted")
+	}
+}
+
+// A client must not be able to reset a script's counters by hitting a limit.
+func TestGlobalsSurviveALimit(t *testing.T) {
+	f, _ := buildSmall(t, `n = 0 function envoy_on_request(h)
+		n = n + 1
+		while n == 1 do end
+		if n == 2 then ("x"):rep(1e9) end
+		h:respond({[":status"] = "200"}, n)
+	end`)
+	for _, want := range []string{"Internal Server Error", "overload", "3"} {
+		x := filtertest.New("GET", "/")
+		if f.Request(x); x.TakeReply().Body != want {
+			t.Errorf("the reply is not %q", want)
+		}
+	}
+}
+
+func TestRemovedScriptReleasesItsMemory(t *testing.T) {
+	f, budget := buildSmall(t, `function envoy_on_request(h) end`)
+	if f.Request(filtertest.New("GET", "/")); budget.Held() == 0 {
+		t.Fatal("the state has reserved nothing")
+	}
+	for budget.Held() > 0 { // The test times out if the memory is never released.
+		runtime.GC()
+	}
+}
+
+// blockingLife delays ReadBody until it is released.
+type blockingLife struct {
+	*filtertest.Life
+	waiting, release chan struct{}
+}
+
+func (l *blockingLife) ReadBody(limit int) ([]byte, bool, error) {
+	close(l.waiting)
+	<-l.release
+	return l.Life.ReadBody(limit)
+}
+
+// Requests on one connection share their globals, but a request that waits does
+// not block the others, and they cannot use its objects.
+func TestWaitingRequestSharesItsState(t *testing.T) {
+	f, _ := buildSmall(t, `function envoy_on_request(h)
+		if first then
+			note = select(2, pcall(first.headers, first))
+		else
+			first = h
+			h:body()
+			h:respond({[":status"] = "200"}, note)
+		end
+	end`)
+	x := post([]byte("a"))
+	life := &blockingLife{filtertest.LifeOf(x), make(chan struct{}), make(chan struct{})}
+	x.Life = life
+	var wg sync.WaitGroup
+	wg.Go(func() { f.Request(x) })
+	<-life.waiting
+	f.Request(filtertest.New("GET", "/"))
+	close(life.release)
+	wg.Wait()
+	if got := x.TakeReply().Body; !strings.Contains(got, "outside of proper scope") {
+		t.Errorf("got %q", got)
+	}
+}
+
+// Each connection sees its own counter grow by one, however many run at once.
+func TestConnectionsKeepTheirState(t *testing.T) {
+	f, _ := buildSmall(t, `seen = {} function envoy_on_request(h)
+		local client = h:headers():get("client")
+		for _ in h:bodyChunks() do seen[client] = (seen[client] or 0) + 0.5 end
+	end
+	function envoy_on_response(h) h:headers():add("seen", seen[h:requestHeaders():get("client")]) end`)
+	var wg sync.WaitGroup
+	for port := range uint16(16) {
+		wg.Go(func() {
+			for i := 1; i <= 200; i++ {
+				x := post([]byte{})
+				x.Conn.Remote = netip.AddrPortFrom(x.Conn.Remote.Addr(), port)
+				x.Request.Fields.Append("client", fmt.Sprint(port))
+				f.Request(x)
+				_, err := filtertest.Pass(x, nil, "a") // one chunk and the empty last one
+				x.Response = &message.Head{Status: 200}
+				f.Response(x)
+				filtertest.LifeOf(x).End()
+				if got, _ := x.Response.Get("seen"); got != fmt.Sprint(i) || err != nil {
+					t.Errorf("client %d, request %d: the counter is %q (%v)", port, i, got, err)
+					return
+				}
+			}
+		})
+	}
+	wg.Wait()
+}

@@ -1,0 +1,232 @@
+package lua
+
+import (
+	"encoding/base64"
+	"log/slog"
+	"strconv"
+	"strings"
+	"time"
+
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
+	"github.com/gowaypoint/gowaypoint/waypoint/route"
+)
+
+// class is a type of object in Envoy's Lua API.
+type class uint8
+
+const (
+	handleClass class = iota
+	headersClass
+	bufferClass
+	streamInfoClass
+	filterStateClass
+	connectionClass
+	connectionInfoClass
+	sslClass
+	dynamicMetadataClass
+	metadataClass
+	routeClass // also for a virtual host
+	keyClass
+	statsClass
+	counterClass
+	gaugeClass
+	histogramClass
+	classCount
+)
+
+// methods returns the methods of a class, including __pairs if it has one.
+func (c class) methods() vm.Library {
+	return [classCount]func() vm.Library{
+		handleClass: handleMethods, headersClass: headerMethods, bufferClass: bufferMethods,
+		streamInfoClass: streamInfoMethods, filterStateClass: filterStateMethods, connectionClass: connectionMethods,
+		connectionInfoClass: connectionInfoMethods, sslClass: sslMethods, dynamicMetadataClass: dynamicMetadataMethods,
+		metadataClass: metadataMethods, routeClass: routeMethods, keyClass: keyMethods, statsClass: statsMethods,
+		counterClass: counterMethods, gaugeClass: gaugeMethods, histogramClass: histogramMethods,
+	}[c]()
+}
+
+// Envoy has two log levels more than slog.
+const (
+	levelTrace    = slog.LevelDebug - 4
+	levelCritical = slog.LevelError + 4
+)
+
+// class returns the metatable of a class. As in Envoy, every object can log.
+func (s *state) class(c class) *vm.Table {
+	if s.classes[c] != nil {
+		return s.classes[c]
+	}
+	methods := c.methods()
+	for name, level := range map[string]slog.Level{
+		"logTrace": levelTrace, "logDebug": slog.LevelDebug, "logInfo": slog.LevelInfo,
+		"logWarn": slog.LevelWarn, "logErr": slog.LevelError, "logCritical": levelCritical,
+	} {
+		methods[name] = func(t *vm.Thread) int {
+			s.log(t, level, t.CheckString(2))
+			return 0
+		}
+	}
+	index, meta := s.NewLibrary(methods), s.NewTable(0, 3)
+	s.SetField(meta, "__index", index.Value())
+	s.SetField(meta, "__pairs", index.Field("__pairs"))
+	s.SetField(meta, "__metatable", vm.Bool(false))
+	s.Append(s.Registry, meta.Value())
+	s.classes[c] = meta
+	return meta
+}
+
+// push pushes a new object, which may keep the call alive, and returns 1.
+func (c *call) push(t *vm.Thread, of class, data any) int {
+	return t.Return(t.NewUserdata(data, c.state.class(of), callSize).Value())
+}
+
+// running returns the call that t is running. Objects exist only within calls.
+func running(t *vm.Thread) *call { return t.Host().(*call) }
+
+// receiver returns the data of the object whose method is being called.
+func receiver[T any](t *vm.Thread) T {
+	if u := t.Arg(1).Userdata(); u != nil {
+		if data, ok := u.Data.(T); ok {
+			return data
+		}
+	}
+	t.ArgTypeError(1, "object")
+	panic("unreachable")
+}
+
+// callOf is receiver for the handle and for objects that describe its request.
+func callOf(t *vm.Thread) *call { return receiver[*call](t).checkScope(t) }
+
+// accessor returns a method that returns another object for the same call.
+func accessor(of class) vm.Native {
+	return func(t *vm.Thread) int {
+		c := callOf(t)
+		return c.push(t, of, c)
+	}
+}
+
+// optional returns text to the script, or no value if ok is false. That differs
+// from nil: in Envoy too, tostring(headers:get("x")) fails for a missing header.
+func optional(t *vm.Thread, text string, ok bool) int {
+	if !ok {
+		return 0
+	}
+	return t.Return(t.String(text))
+}
+
+// noEffect implements the methods in unsupportedMethods that return nothing.
+func noEffect(*vm.Thread) int { return 0 }
+
+func handleMethods() vm.Library {
+	// configured returns a method that returns an object with a part of the
+	// configuration.
+	configured := func(of class, part func(*call) *structpb.Struct) vm.Native {
+		return func(t *vm.Thread) int {
+			c := callOf(t)
+			return c.push(t, of, part(c))
+		}
+	}
+	return vm.Library{
+		"headers": func(t *vm.Thread) int {
+			c := callOf(t)
+			if c.headers.Meta == nil {
+				c.fields.call = c
+				c.headers = vm.Userdata{Data: &c.fields, Meta: c.state.class(headersClass), Size: callSize}
+			}
+			return t.Return(c.headers.Value())
+		},
+		"requestHeaders": func(t *vm.Thread) int {
+			c := callOf(t)
+			return c.push(t, headersClass, &fields{call: c, request: c.response})
+		},
+		"body": wholeBody, "bodyChunks": bodyChunks, "trailers": awaitTrailers,
+		"respond": respond, "httpCall": httpCall,
+
+		"metadata":             configured(metadataClass, (*call).routeMetadata),
+		"route":                configured(routeClass, (*call).routeMetadata),
+		"virtualHost":          configured(routeClass, (*call).hostMetadata),
+		"filterContext":        configured(metadataClass, func(c *call) *structpb.Struct { return c.context }),
+		"streamInfo":           accessor(streamInfoClass),
+		"connection":           accessor(connectionClass),
+		"connectionStreamInfo": accessor(connectionInfoClass),
+		"stats": func(t *vm.Thread) int {
+			c := callOf(t)
+			return c.push(t, statsClass, c.f.stats)
+		},
+		"clearRouteCache": func(t *vm.Thread) int {
+			t.Spend(500) // for matching the routes again
+			callOf(t).x.ClearRoute()
+			return 0
+		},
+		"timestamp":       func(t *vm.Thread) int { return t.Return(vm.Number(float64(timestamp(t)))) },
+		"timestampString": func(t *vm.Thread) int { return t.Return(t.String(strconv.FormatInt(timestamp(t), 10))) },
+
+		"base64Escape": base64Escape, "base64Decode": base64Decode,
+		"importPublicKey": importPublicKey, "verifySignature": verifySignature, "setUpstreamOverrideHost": noEffect,
+	}
+}
+
+func (c *call) route() *route.Route {
+	r, _ := c.x.Route()
+	matched, _ := r.(*route.Route)
+	return matched
+}
+
+func (c *call) routeMetadata() *structpb.Struct {
+	if r := c.route(); r != nil {
+		return c.f.metadata(r.Metadata)
+	}
+	return nil
+}
+
+func (c *call) hostMetadata() *structpb.Struct {
+	if r := c.route(); r != nil && r.Host != nil {
+		return c.f.metadata(r.Host.Metadata)
+	}
+	return nil
+}
+
+// microseconds is the value of EnvoyTimestampResolution.MICROSECOND.
+const microseconds = 1
+
+func timestamp(t *vm.Thread) int64 {
+	if t.OptInt(2, 0) == microseconds {
+		return time.Now().UnixMicro()
+	}
+	return time.Now().UnixMilli()
+}
+
+func base64Escape(t *vm.Thread) int {
+	text := t.CheckString(2)
+	t.Spend(len(text) / 4)
+	t.Scratch(len(text) + base64.StdEncoding.EncodedLen(len(text)))
+	return t.Return(t.Bytes(base64.StdEncoding.AppendEncode(nil, []byte(text))))
+}
+
+// base64Decode is as lenient as Envoy's: it ignores white space, and padding may
+// be missing or consist of dots.
+func base64Decode(t *vm.Thread) int {
+	text := t.CheckString(2)
+	t.Spend(len(text))
+	t.Scratch(2 * len(text))
+	text = strings.Map(func(r rune) rune {
+		switch r {
+		case ' ', '\t', '\n', '\v', '\f', '\r':
+			return -1
+		case '.':
+			return '='
+		}
+		return r
+	}, text)
+	encoding := base64.RawStdEncoding
+	if strings.HasSuffix(text, "=") {
+		encoding = base64.StdEncoding
+	}
+	plain, err := encoding.DecodeString(text)
+	if err != nil {
+		return t.Return(vm.Value{})
+	}
+	return t.Return(t.Bytes(plain))
+}

@@ -1,0 +1,98 @@
+package lua
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/lua/vm"
+)
+
+// state is a Lua state that has loaded a script. Its lock guards all fields.
+type state struct {
+	*vm.State
+	program               *program
+	onRequest, onResponse vm.Value
+	classes               [classCount]*vm.Table // metatables, created on first use
+	tasks                 int                   // open ones
+	retired               bool                  // no further call may start
+}
+
+// newState runs the script's top-level code in a new state.
+func (p *program) newState(memory *account, observe func(vm.Reference)) (*state, error) {
+	s := &state{State: vm.New(memory), program: p}
+	s.Print = func(t *vm.Thread, text string) { s.log(t, slog.LevelInfo, text) }
+	resolutions := s.NewTable(0, 2)
+	s.SetField(resolutions, "MILLISECOND", vm.Int(0))
+	s.SetField(resolutions, "MICROSECOND", vm.Int(microseconds))
+	s.SetField(s.Globals(), "EnvoyTimestampResolution", resolutions.Value())
+
+	task := s.startTask(nil)
+	yielded, err := task.Resume(p.steps, func(t *vm.Thread) { t.Push(t.Load("script", p.source, observe)) })
+	if yielded {
+		err = errUnexpectedYield
+	}
+	// As in Envoy, assigning to these globals later has no effect.
+	s.onRequest, s.onResponse = s.pinFunction("envoy_on_request"), s.pinFunction("envoy_on_response")
+	if retained := s.closeTask(task, err); err == nil {
+		err = retained
+	}
+	if err != nil {
+		s.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+var errUnexpectedYield = errors.New("script performed an unexpected yield")
+
+// pinFunction returns a global function, or nil, and keeps it reachable.
+func (s *state) pinFunction(name string) vm.Value {
+	v := s.Globals().Field(name)
+	if v.Kind() != vm.KindFunction {
+		return vm.Value{}
+	}
+	s.Append(s.Registry, v)
+	return v
+}
+
+func (s *state) startTask(c *call) *vm.Thread {
+	s.tasks++
+	return s.NewTask(c)
+}
+
+// closeTask closes a task that ended with err. If the globals have outgrown
+// their limit, it retires the state and returns an error.
+func (s *state) closeTask(task *vm.Thread, err error) (tooLarge error) {
+	s.CloseTask(task)
+	p := s.program
+	if limit := p.memory.retainedLimit(len(p.slots)); !s.retired && s.RetainsMore(limit) {
+		tooLarge = fmt.Errorf("%w: its global variables hold more than %d KiB", vm.ErrMemory, limit>>10)
+	}
+	// Other limits leave the globals in place. Otherwise a client could reset a
+	// script's counters by sending a request that hits one.
+	s.retired = s.retired || tooLarge != nil || errors.Is(err, vm.ErrInternal)
+	if s.tasks--; s.retired && s.tasks == 0 {
+		s.Close()
+		for i := range p.slots {
+			p.slots[i].state.CompareAndSwap(s, nil)
+		}
+	}
+	return tooLarge
+}
+
+// log writes a message of the script to the proxy's log.
+func (s *state) log(t *vm.Thread, level slog.Level, text string) {
+	log := s.program.o.Log
+	if !log.Enabled(context.Background(), level) {
+		return
+	}
+	t.Spend(1000 + len(text))
+	t.Scratch(3 * len(text)) // for formatting
+	name := luaName
+	if c := t.Host().(*call); c != nil {
+		name = c.f.Name()
+	}
+	log.Log(context.Background(), level, "script log: "+text, "filter", name)
+}

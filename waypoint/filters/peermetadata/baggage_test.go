@@ -1,0 +1,91 @@
+package peermetadata_test
+
+import (
+	"net/netip"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/types/known/structpb"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/peermetadata"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// As istiod sends it with AMBIENT_ENABLE_BAGGAGE.
+const withBaggage = `{"downstream_discovery":[{"workload_discovery":{}},{"baggage":{}}],"downstream_propagation":[{"baggage":{}}],"shared_with_upstream":true}`
+
+// What a client's proxy says counts for clients that workload discovery does not know, and says what Istio's own proxy makes of it.
+func TestBaggage(t *testing.T) {
+	f := Build(t, peermetadata.HTTP(options), "n", Parse(t, &structpb.Struct{}, withBaggage))
+	if len(Notes(f)) != 0 {
+		t.Errorf("notes %q", Notes(f))
+	}
+	find := func(remote string, headers ...string) *telemetry.Peer {
+		x := New("CONNECT", "", headers...)
+		x.Conn.Remote = netip.MustParseAddrPort(remote)
+		f.Request(x)
+		if x.Conn.Peer != x.Record.Source {
+			t.Error("the tunnel does not know its client")
+		}
+		return x.Record.Source
+	}
+	const ztunnel = "baggage: k8s.cluster.name=east,k8s.namespace.name=shop,k8s.deployment.name=cart,service.name=cart,service.version=v1,cloud.region=eu,cloud.availability_zone=eu-1,k8s.instance.name=cart-1"
+	if got := find("10.0.0.1:1", ztunnel); got != web {
+		t.Errorf("the address is known, and yet: %+v", got)
+	}
+	for headers, want := range map[string]telemetry.Peer{
+		ztunnel: {Cluster: "east", Namespace: "shop", Workload: "cart", Type: "deployment", CanonicalService: "cart", CanonicalRevision: "v1", App: "cart",
+			Version: "v1", Region: "eu", Zone: "eu-1", Name: "cart-1"},
+		"baggage: app.name=a,service.name=s,app.version=1,service.version=2,k8s.cronjob.name=c": {App: "a", CanonicalService: "s", Version: "1", CanonicalRevision: "2",
+			Workload: "c", Type: "cronjob"},
+		"baggage: app.name=a,app.version=1,k8s.pod.name=p": {App: "a", CanonicalService: "a", Version: "1", CanonicalRevision: "1", Workload: "p", Type: "pod"},
+	} {
+		got := find("10.0.0.2:1", headers)
+		if got == nil || *got != want {
+			t.Errorf("%s:\ngot  %+v\nwant %+v", headers, got, want)
+		}
+		if again := find("10.0.0.3:1", headers); again != got {
+			t.Errorf("%s: another pointer", headers)
+		}
+	}
+	for _, headers := range []string{"baggage: userId=alice", "baggage:", "x: y", "baggage: app.name=" + strings.Repeat("x", 300)} {
+		if got := find("10.0.0.2:1", headers); got != nil {
+			t.Errorf("%s: %+v", headers, got)
+		}
+	}
+	if got := find("10.0.0.1:1", ztunnel, "x-forwarded-network: there"); got == nil || got.Workload != "cart" {
+		t.Errorf("of another network: %+v", got)
+	}
+}
+
+// The proxy tells who it is, in answers and requests as configured, in the form that Istio's own proxy has.
+func TestBaggageOfOurOwn(t *testing.T) {
+	node := &corev3.Node{Locality: &corev3.Locality{Region: "eu", Zone: "eu-1"}, Metadata: &structpb.Struct{}}
+	Parse(t, node.Metadata, `{"WORKLOAD_NAME":"waypoint","NAMESPACE":"shop","CLUSTER_ID":"east","NAME":"waypoint-1",
+		"OWNER":"kubernetes://apis/apps/v1/namespaces/shop/deployments/waypoint",
+		"LABELS":{"service.istio.io/canonical-name":"waypoint","service.istio.io/canonical-revision":"latest","app":"other","app.kubernetes.io/name":"another"}}`)
+	const want = "k8s.deployment.name=waypoint,service.name=waypoint,app.name=other,service.version=latest,k8s.namespace.name=shop," +
+		"k8s.cluster.name=east,k8s.instance.name=waypoint-1,cloud.region=eu,cloud.availability_zone=eu-1"
+	o := options
+	if o.Baggage = peermetadata.Baggage(node); o.Baggage != want {
+		t.Errorf("baggage\n%s\nwant\n%s", o.Baggage, want)
+	}
+	x := New("GET", "/", "baggage: userId=alice")
+	Build(t, peermetadata.HTTP(o), "n", Parse(t, &structpb.Struct{}, `{"upstreamPropagation":[{"baggage":{}}]}`)).Request(x)
+	if v, _ := x.Request.Get("baggage"); v != want {
+		t.Errorf("the request says %q", v)
+	}
+	x.Response = &message.Head{Status: 200}
+	Build(t, peermetadata.HTTP(o), "n", Parse(t, &structpb.Struct{}, withBaggage)).(filter.Responder).Response(x)
+	if v, _ := x.Response.Get("baggage"); v != want {
+		t.Errorf("the answer says %q", v)
+	}
+	if _, ok := Build(t, peermetadata.HTTP(options), "n", Parse(t, &structpb.Struct{}, withBaggage)).(filter.Responder); ok {
+		t.Error("a proxy that knows nothing of itself answers with empty baggage")
+	}
+}

@@ -1,0 +1,266 @@
+package rbac_test
+
+import (
+	"context"
+	"encoding/json"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/types/known/structpb"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/rbac"
+
+	httpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
+	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
+)
+
+// What is known of a connection after policy: the verdict, with a reason where it was denied, or where somebody wants one.
+func TestVerdictOfAConnection(t *testing.T) {
+	port := func(action, p string) string {
+		return `"rules":` + one(action, "ns[shop]-policy[port]-rule[0]", `{"destination_port":`+p+`}`, anybody)
+	}
+	for _, c := range []struct {
+		config         string
+		wanted         telemetry.Details
+		passes         bool
+		policy, detail string // "" where there is no verdict, or no reason
+	}{
+		{config: `"shadow_rules_stat_prefix":"x"`, passes: true},
+		{config: `"shadow_rules":{}`, passes: true},
+		{config: port("ALLOW", "80"), passes: true, policy: "shop/port"},
+		{config: port("ALLOW", "80"), wanted: telemetry.WantReasons, passes: true, policy: "shop/port", detail: "port is 80"},
+		{config: port("ALLOW", "90"), policy: telemetry.NoPolicy, detail: "port is 80, expected 90"},
+		{config: port("DENY", "80"), policy: "shop/port", detail: "port is 80"},
+		{config: port("DENY", "90"), passes: true, policy: telemetry.NoPolicy},
+		{config: port("DENY", "90"), wanted: telemetry.WantReasons, passes: true, policy: telemetry.NoPolicy},
+	} {
+		f := Build(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp",`+c.config+`}`))
+		conn := New("GET", "/").Conn
+		conn.Wanted = c.wanted
+		passes := f.Connect(conn) == nil
+		policy := ""
+		if conn.Authz.Verdict != nil {
+			policy = conn.Authz.Policy
+		}
+		if passes != c.passes || policy != c.policy || (c.detail == "") != (conn.Authz.Detail == "") || !strings.Contains(conn.Authz.Detail, c.detail) {
+			t.Errorf("%s: passes %t, policy %q, detail %q", c.config, passes, policy, conn.Authz.Detail)
+		}
+	}
+}
+
+// A server name with a dot at its end is the same name to many servers: it has to pass with and without it.
+func TestDotBehindTheServerName(t *testing.T) {
+	for _, c := range []struct {
+		action, policy, asked string
+		passes                bool
+	}{
+		{"DENY", "admin.example", "admin.example", false},
+		{"DENY", "admin.example", "admin.example.", false},
+		{"DENY", "admin.example.", "admin.example", true},
+		{"DENY", "admin.example", "other.example.", true},
+		{"ALLOW", "shop.example", "shop.example", true},
+		{"ALLOW", "shop.example", "shop.example.", false},
+		{"ALLOW", "shop.example.", "shop.example.", false},
+	} {
+		f := Build(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
+			one(c.action, "p", `{"requested_server_name":{"exact":"`+c.policy+`"}}`, anybody)+`}`))
+		conn := New("GET", "/").Conn
+		conn.RequestedServerName = c.asked
+		if passes := f.Connect(conn) == nil; passes != c.passes {
+			t.Errorf("%s of %s, asked for %s: passes %t", c.action, c.policy, c.asked, passes)
+		}
+	}
+}
+
+// The reason why a name with a dot has passed is about the name as the client sent it.
+func TestReasonHasTheDot(t *testing.T) {
+	f := Build(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
+		one("ALLOW", "p", `{"requested_server_name":{"prefix":"shop."}}`, anybody)+`}`))
+	conn := New("GET", "/").Conn
+	conn.RequestedServerName, conn.Wanted = "shop.example.", telemetry.WantReasons
+	if d := f.Connect(conn); d != nil || !strings.Contains(conn.Authz.Detail, `"shop.example."`) {
+		t.Errorf("denial %v, reason %q", d, conn.Authz.Detail)
+	}
+}
+
+// A client whose certificate has no URI goes by its DNS names, or by its subject.
+func TestOtherNamesOfACertificate(t *testing.T) {
+	for name, passes := range map[string]bool{"web.example": true, "CN=web": true, "other.example": false} {
+		f := Build(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+
+			one("ALLOW", "p", anybody, `{"authenticated":{"principal_name":{"exact":"`+name+`"}}}`)+`}`))
+		conn := New("GET", "/").Conn
+		conn.TLS, conn.PeerDNSSANs, conn.PeerSubject = true, []string{"web.example"}, "CN=web"
+		if d := f.Connect(conn); (d == nil) != passes {
+			t.Errorf("%s is allowed: denial %v", name, d)
+		}
+	}
+}
+
+// The prefix of a network filter's counters gets a dot if it has none. There are no counters per policy.
+func TestCountersOfConnections(t *testing.T) {
+	stats, rules := metrics.NewStats(), one("ALLOW", "p", anybody, anybody)
+	f := Build(t, rbac.Network(rbac.Options{Stats: stats}), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"db","rules":`+rules+`,"shadow_rules":`+rules+`}`))
+	f.Connect(New("GET", "/").Conn)
+	counts(t, stats, map[string]uint64{"db.rbac.allowed": 1, "db.rbac.shadow_allowed": 1})
+	for _, name := range []string{"db.rbac.policy.p.allowed", "db.rbac.policy.p.shadow_allowed"} {
+		if _, ok := stats.Lookup(name); ok {
+			t.Errorf("there is a counter %s", name)
+		}
+	}
+}
+
+func TestNetworkFilterOfAnotherMessage(t *testing.T) {
+	_, err := rbac.Network(rbac.Options{Stats: metrics.NewStats()}).New("n", &httpv3.RBAC{})
+	if err == nil || !strings.HasPrefix(err.Error(), "expected a network RBAC filter") {
+		t.Errorf("error %v", err)
+	}
+}
+
+// An address that is not known matches a denial by it: there is no port 0 to be mistaken for.
+func TestConnectionToNowhere(t *testing.T) {
+	f := Build(t, rbac.Network(rbac.Options{Stats: metrics.NewStats()}), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+one("DENY", "p", `{"destination_ip":{"address_prefix":"10.0.0.0","prefix_len":8}}`, anybody)+`}`))
+	conn := New("GET", "/").Conn
+	conn.Local = netip.AddrPort{}
+	if f.Connect(conn) == nil {
+		t.Error("passes")
+	}
+}
+
+// Who a connection is from, in the lines for people: its principal in the mesh, else the name in its certificate, else its address.
+func TestWhoIsTold(t *testing.T) {
+	const audited = `{"action":"ALLOW","policies":{},"audit_logging_options":{"audit_condition":"ON_DENY_AND_ALLOW","logger_configs":[{"audit_logger":{"name":"s","typed_config":{"@type":"type.googleapis.com/envoy.extensions.rbac.audit_loggers.stream.v3.StdoutAuditLog"}}}]}}`
+	for _, c := range []struct {
+		what                 string
+		change               func(*filter.Conn)
+		principal, told, log string
+	}{
+		{"in the mesh", func(*filter.Conn) {}, Principal, Principal, "10.0.0.1"},
+		{"TLS outside of it", func(c *filter.Conn) { c.State, c.TLS, c.PeerURISAN = filter.State{}, true, "spiffe://elsewhere/x" }, "spiffe://elsewhere/x", "10.0.0.1", "10.0.0.1"},
+		{"a certificate without a URI", func(c *filter.Conn) { c.State, c.TLS = filter.State{}, true }, "", "10.0.0.1", "10.0.0.1"},
+		{"nobody known", func(c *filter.Conn) { c.State = filter.State{} }, "", "10.0.0.1", "10.0.0.1"},
+		{"an address that is not known", func(c *filter.Conn) { c.State, c.Remote = filter.State{}, netip.AddrPort{} }, "", "", ""},
+	} {
+		var audit, log strings.Builder
+		events := eventlog.New(slog.New(slog.NewJSONHandler(&log, nil)))
+		o := rbac.Options{Stats: metrics.NewStats(), Audit: &audit, Denials: rbac.NewDenials(events)}
+		f := Build(t, rbac.Network(o), "n", Parse(t, &networkv3.RBAC{}, `{"stat_prefix":"tcp.","rules":`+audited+`,"shadow_rules":`+audited+`}`))
+		conn := New("GET", "/").Conn
+		c.change(conn)
+		if f.Connect(conn) == nil {
+			t.Fatal(c.what, "passes")
+		}
+		ended, end := context.WithCancel(t.Context())
+		end()
+		if err := events.Run(ended); err != nil { // writes what there is
+			t.Fatal(err)
+		}
+		lines := strings.Split(strings.TrimSpace(audit.String()), "\n")
+		if len(lines) != 2 {
+			t.Fatalf("%s: lines of audit %q", c.what, lines)
+		}
+		for i, line := range lines {
+			var l struct {
+				Line struct {
+					Principal, Source, Destination string
+					Shadow                         bool
+				} `json:"rbac_audit_log"`
+			}
+			if err := json.Unmarshal([]byte(line), &l); err != nil || l.Line.Principal != c.principal || l.Line.Source != c.log || l.Line.Shadow != (i == 0) {
+				t.Errorf("%s: %s %v", c.what, line, err)
+			}
+			if l.Line.Destination != "10.96.0.10:80" {
+				t.Errorf("%s: destination %q", c.what, l.Line.Destination)
+			}
+		}
+		for line := range strings.Lines(log.String()) {
+			var l struct{ Source string }
+			if err := json.Unmarshal([]byte(line), &l); err != nil || l.Source != c.told {
+				t.Errorf("%s: %s %v", c.what, line, err)
+			}
+		}
+		if n := strings.Count(log.String(), "\n"); n != 2 {
+			t.Errorf("%s: %d lines in the log", c.what, n)
+		}
+	}
+}
+
+// Counters have the prefix of their connection manager. The time that policy takes is measured where somebody wants it, over all filters of policy.
+func TestNamesAndTimes(t *testing.T) {
+	stats := metrics.NewStats()
+	f, err := rbac.HTTP(rbac.Options{Stats: stats}).In("inbound", "n", Parse(t, &httpv3.RBAC{}, `{"rules":`+one("ALLOW", "ns[shop]-policy[get]-rule[0]", method("GET"), anybody)+`,"shadow_rules":`+one("DENY", "try", method("PUT"), anybody)+`}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := f.(filter.Enforcer).Policies(); !slices.Equal(got, []string{"shop/get", "try"}) {
+		t.Errorf("policies %q", got)
+	}
+	x := New("GET", "/")
+	f.Request(x)
+	if x.Record.Timing.PolicyStart != 0 || x.Record.Timing.PolicyEnd != 0 {
+		t.Error("measured for nobody")
+	}
+	x = New("GET", "/")
+	x.Record.Wanted = telemetry.WantPolicyTime
+	x.Record.Start = time.Now().Add(-time.Second)
+	f.Request(x)
+	start, end := x.Record.Timing.PolicyStart, x.Record.Timing.PolicyEnd
+	if start < telemetry.At(time.Second) || end < start {
+		t.Errorf("from %v to %v", start, end)
+	}
+	x.Record.Start = x.Record.Start.Add(-time.Second)
+	f.Request(x)
+	if x.Record.Timing.PolicyStart != start || x.Record.Timing.PolicyEnd < telemetry.At(2*time.Second) {
+		t.Errorf("another filter makes it %v to %v", x.Record.Timing.PolicyStart, x.Record.Timing.PolicyEnd)
+	}
+	counts(t, stats, map[string]uint64{"http.inbound.rbac.allowed": 3, "http.inbound.rbac.shadow_allowed": 3})
+}
+
+// ofRoute is the metadata of a route.
+type ofRoute struct{ telemetry.Metadata }
+
+func (ofRoute) Lookup(source telemetry.MetadataSource, namespace string, _ []string) *structpb.Value {
+	if source != telemetry.MetadataRoute || namespace != "shop" {
+		return nil
+	}
+	return structpb.NewStructValue(&structpb.Struct{Fields: map[string]*structpb.Value{"level": structpb.NewStringValue("admin")}})
+}
+
+// Policy may go by what the route says of itself. A request without metadata has none of it.
+func TestMetadataOfTheRoute(t *testing.T) {
+	f := compile(t, metrics.NewStats(), `{"rules":`+one("DENY", "p", anybody, `{"sourced_metadata":{"metadata_source":"ROUTE","metadata_matcher":{"filter":"shop","path":[{"key":"level"}],"value":{"string_match":{"exact":"admin"}}}}}`)+`}`)
+	x := New("GET", "/")
+	x.Record.Metadata = ofRoute{}
+	if f.Request(x) != filter.Stop {
+		t.Error("the route's metadata is not seen")
+	}
+	x = New("GET", "/")
+	x.Record.Metadata = nil
+	if f.Request(x) != filter.Continue {
+		t.Error("refused for what is not there")
+	}
+}
+
+// The shadow rules of a route report under its prefix, or under the filter's if it has none.
+func TestShadowPrefixOfTheRoute(t *testing.T) {
+	f := compile(t, metrics.NewStats(), `{"shadow_rules_stat_prefix":"filter_"}`)
+	for prefix, key := range map[string]string{"": "filter_shadow_engine_result", "route_": "route_shadow_engine_result"} {
+		r, err := rbac.HTTP(rbac.Options{}).NewRoute(Parse(t, &httpv3.RBACPerRoute{}, `{"rbac":{"shadow_rules_stat_prefix":"`+prefix+`","shadow_rules":{}}}`))
+		if err != nil {
+			t.Fatal(err)
+		}
+		x := New("GET", "/")
+		Route(x, r)
+		if f.Request(x) != filter.Continue || get(x, key) != "denied" {
+			t.Errorf("prefix %q: metadata %v", prefix, x.Metadata.Struct(ns))
+		}
+	}
+}

@@ -1,0 +1,224 @@
+// Package wasm runs the plugins that a WasmPlugin, a TrafficExtension or an
+// EnvoyFilter attaches to a waypoint.
+//
+// It fetches a module as Istio's agent does (package fetch), adds limits to its
+// code (package meter), and runs it on wazero with Proxy-Wasm ABI 0.1.0 to 0.2.1.
+// The image oci://gowaypoint.invalid/NAME selects a Go filter that is compiled
+// into the binary instead (package extension).
+//
+// Modules are fetched, compiled and started in the background. Meanwhile, the
+// filter reports a [filter.Pending], and its chain keeps its previous version.
+// If a plugin cannot be loaded or traps, its failure policy applies. If it
+// exceeds one of the proxy's limits, the request fails regardless of the policy.
+// Network plugins do not run, and reject connections unless they are FAIL_OPEN.
+//
+// The filter responds with 503 and the details wasm_fail_stream, wasm_close_stream
+// or overload. It writes the counters wasm.failed and wasmcustom.*.
+//
+// It is part of the proxy's inside, which may change with any release: see docs/reference/compatibility.md.
+package wasm
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"runtime"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/callerlimit"
+	fromprogram "github.com/gowaypoint/gowaypoint/waypoint/filters/extension"
+
+	httpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/wasm/v3"
+	networkv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/wasm/v3"
+	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
+)
+
+// HTTP returns the compiler of HTTP plugins.
+func HTTP(o Options) filter.Compiler[filter.HTTP] { return newHost(o).compiler() }
+
+func (h *host) compiler() filter.Compiler[filter.HTTP] {
+	return filter.Compiler[filter.HTTP]{
+		New: func(name string, config proto.Message) (filter.HTTP, error) {
+			c, ok := config.(*httpv3.Wasm)
+			if !ok {
+				return nil, fmt.Errorf("expected a Wasm filter configuration, but got %T", config)
+			}
+			f, err := h.compile(name, c.GetConfig())
+			if err == nil {
+				return f, nil
+			}
+			err = fmt.Errorf("plugin %q: %w", called(name, c.GetConfig()), err)
+			if !failsOpen(c.GetConfig()) {
+				return nil, err
+			}
+			a := newAbsent(name, err.Error()+"; the failure policy is FAIL_OPEN, so requests skip the plugin")
+			var waits *waitError
+			if errors.As(err, &waits) {
+				a.pending = waits.pending
+			}
+			return a, nil
+		},
+	}
+}
+
+// compile makes the filter of a plugin.
+func (h *host) compile(name string, c *wasmv3.PluginConfig) (filter.HTTP, error) {
+	if builtIn, ok := extensionOf(c); ok {
+		return h.extension(name, builtIn, c)
+	}
+	config, err := proto.MarshalOptions{Deterministic: true}.Marshal(c)
+	if err != nil {
+		return nil, err
+	}
+	key := name + "\x00" + string(config)
+	// A running plugin does not depend on its file or registry any more.
+	if f := h.filters.Find(key); f != nil {
+		return f, nil
+	}
+	source, inline, err := h.source(c.GetVmConfig())
+	if err != nil {
+		return nil, err
+	}
+	if h.Offline {
+		return newAbsent(name), nil
+	}
+	l := h.load(called(name, c), source, inline, c.GetVmConfig())
+	tries, got := l.tries.Load(), l.state.Load()
+	pending := &filter.Pending{What: "the module of plugin " + called(name, c), Over: func() bool { return l.tries.Load() != tries }}
+	switch {
+	case got == nil:
+		pending.Holds = true
+		return nil, &waitError{errors.New("the module is still being fetched"), pending}
+	case got.err != nil:
+		return nil, &waitError{fmt.Errorf("failed to fetch the module: %w", got.err), pending}
+	}
+	f, err := h.start(startupKey{key, got.module}, called(name, c), func(s *startup) (filter.HTTP, error) {
+		p, err := newPlugin(h, got.module, called(name, c), c)
+		if err != nil {
+			return nil, err
+		}
+		f := &httpFilter{Named: filter.Named(name), plugin: p, open: failsOpen(c), startup: s, loading: l}
+		runtime.AddCleanup(f, (*plugin).end, p)
+		return f, nil
+	})
+	if running, ok := f.(*httpFilter); ok {
+		return h.filters.Get(key, func() (*httpFilter, error) { return running, nil })
+	}
+	if waits, ok := errors.AsType[*waitError](err); ok {
+		// The module stays loaded for as long as the chain waits for the plugin.
+		over := waits.pending.Over
+		waits.pending.Over = func() bool { return over() || pending.Over() }
+	}
+	return nil, err
+}
+
+// httpFilter is a plugin's place in chains.
+type httpFilter struct {
+	filter.Named
+	plugin *plugin
+	open   bool
+	// loading keeps the module known for as long as it is used: another configuration of the plugin needs no registry.
+	loading *loading
+	startup *startup
+}
+
+// Notes are the functions that the plugin has called in vain.
+func (f *httpFilter) Notes() []string { return f.plugin.module.notes() }
+
+// Pending implements what [filter.Pending] says: the notes have changed when the plugin has missed another function.
+func (f *httpFilter) Pending() *filter.Pending {
+	m := f.plugin.module
+	known := m.misses.Load()
+	return &filter.Pending{What: "nothing", Over: func() bool { return m.misses.Load() != known }}
+}
+
+// here begins the image of a plugin that is a filter of the program's own. No such host exists, ever (RFC 6761).
+const here = "oci://gowaypoint.invalid/"
+
+// extensionOf returns the name of the extension that a plugin asks for. ok: it asks for one.
+func extensionOf(plugin *wasmv3.PluginConfig) (name string, ok bool) {
+	name, ok = strings.CutPrefix(plugin.GetVmConfig().GetCode().GetRemote().GetHttpUri().GetUri(), here)
+	name, _, _ = strings.Cut(name, "@")
+	name, _, _ = strings.Cut(name, ":")
+	return name, ok
+}
+
+// extension makes the filter of an extension.
+func (h *host) extension(name, extension string, plugin *wasmv3.PluginConfig) (filter.HTTP, error) {
+	config := &wrapperspb.StringValue{}
+	if c := plugin.GetConfiguration(); c != nil {
+		if err := c.UnmarshalTo(config); err != nil {
+			return nil, fmt.Errorf("configuration: %w", err)
+		}
+	}
+	var names []string
+	for _, e := range h.Extensions {
+		if e.Name() == extension {
+			// The key omits the resource version, so that only a change of pluginConfig
+			// resets the filter's state.
+			key := startupKey{config: strings.Join([]string{name, plugin.GetName(), extension, config.GetValue()}, "\x00")}
+			return h.start(key, called(name, plugin), func(s *startup) (filter.HTTP, error) {
+				f, err := fromprogram.New(name, extension, e, []byte(config.GetValue()), h.Log)
+				if err == nil {
+					fromprogram.Retain(f, s)
+				}
+				return f, err
+			})
+		}
+		names = append(names, e.Name())
+	}
+	if h.RateLimits != nil && extension == callerlimit.Name {
+		f, err := fromprogram.New(name, extension, h.RateLimits.Extension(called(name, plugin)), []byte(config.GetValue()), h.Log)
+		if err != nil {
+			return nil, err
+		}
+		return filter.Passive{HTTP: f}, nil
+	}
+	if len(names) == 0 {
+		return nil, fmt.Errorf("unknown extension %q: this binary has no compiled-in extensions", extension)
+	}
+	return nil, fmt.Errorf("unknown extension %q: this binary includes %s", extension, strings.Join(names, ", "))
+}
+
+// Network returns the compiler of network plugins, which do not run here.
+func Network() filter.Compiler[filter.Network] {
+	return filter.Compiler[filter.Network]{
+		New: func(name string, config proto.Message) (filter.Network, error) {
+			c, ok := config.(*networkv3.Wasm)
+			if !ok {
+				return nil, fmt.Errorf("expected a Wasm filter configuration, but got %T", config)
+			}
+			if !failsOpen(c.GetConfig()) {
+				return nil, fmt.Errorf("plugin %q: TCP Wasm plugins are not supported, and the failure policy is not FAIL_OPEN, so connections are rejected", called(name, c.GetConfig()))
+			}
+			return newAbsent(name, fmt.Sprintf("plugin %q: TCP Wasm plugins are not supported; the failure policy is FAIL_OPEN, so connections skip the plugin", called(name, c.GetConfig()))), nil
+		},
+	}
+}
+
+// called is the plugin's name for people.
+func called(name string, plugin *wasmv3.PluginConfig) string {
+	name, _, _ = strings.Cut(cmp.Or(plugin.GetName(), name), "~") // behind it istiod says of what kind the manifest was
+	return name
+}
+
+func failsOpen(plugin *wasmv3.PluginConfig) bool {
+	return plugin.GetFailurePolicy() == wasmv3.FailurePolicy_FAIL_OPEN ||
+		plugin.GetFailurePolicy() == wasmv3.FailurePolicy_UNSPECIFIED && plugin.GetFailOpen() //nolint:staticcheck // deprecated, and what older ones of istiod send
+}
+
+// absent is a plugin that all pass without.
+type absent struct {
+	filter.Inert
+	pending *filter.Pending
+}
+
+func newAbsent(name string, notes ...string) *absent {
+	return &absent{Inert: filter.Inert{Named: filter.Named(name), Noted: notes}}
+}
+
+func (f *absent) Pending() *filter.Pending { return f.pending }

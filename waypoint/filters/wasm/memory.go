@@ -1,0 +1,188 @@
+package wasm
+
+import (
+	"fmt"
+	"runtime"
+	"runtime/debug"
+	"sync"
+
+	"github.com/tetratelabs/wazero/experimental"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/wasm/meter"
+)
+
+// defaultMemoryLimit stands in for the limit of a process that has none. It is
+// the limit that Istio gives to a waypoint.
+const defaultMemoryLimit = 1 << 30
+
+// instanceOverhead estimates what an instance needs besides its linear memory
+// and its tables: mostly a call stack for each callback.
+const instanceOverhead = 256 << 10
+
+// compileCost estimates the peak memory for compiling a module of the given
+// length, and the memory that the compiled module keeps. The factors were
+// measured with plugins written in Rust and Go.
+func compileCost(length int, size meter.Size) (peak, retained int64) {
+	return 16*size.Code + 4*int64(length), 8*size.Code + int64(length)
+}
+
+// A memoryPool accounts for the memory that plugins keep between requests:
+// compiled modules, instances and shared data. Together they can use half of the
+// process's memory limit. Compiling a module or moving a linear memory can raise
+// that to three quarters for a short time.
+//
+// Memory that belongs to a request comes from the proxy's buffer budget instead.
+type memoryPool struct {
+	limitFunc func() int64 // Options.MemoryLimit
+
+	mu        sync.Mutex
+	returned  sync.Cond // signals that transient has decreased
+	used      int64
+	transient int64
+}
+
+func newMemoryPool(limit func() int64) *memoryPool {
+	p := &memoryPool{limitFunc: limit}
+	p.returned.L = &p.mu
+	return p
+}
+
+// limit returns the memory limit of the process.
+func (p *memoryPool) limit() int64 {
+	if p.limitFunc != nil {
+		if limit := p.limitFunc(); limit > 0 {
+			return limit
+		}
+	}
+	return defaultMemoryLimit
+}
+
+// A memoryError reports that the pool is exhausted.
+type memoryError struct {
+	what                     string
+	needed, available, limit int64
+}
+
+func (e *memoryError) Error() string {
+	return fmt.Sprintf("not enough memory: %s needs about %d MiB, but only %d MiB of the %d MiB memory limit "+
+		"are available to Wasm plugins; raise the waypoint's memory limit",
+		e.what, (e.needed+1<<20-1)>>20, max(e.available, 0)>>20, e.limit>>20)
+}
+
+// reserve takes n bytes from the pool, for the purpose that what describes.
+// extra more bytes must be free for a moment, but are not reserved.
+func (p *memoryPool) reserve(what string, n, extra int64) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	limit := p.limit()
+	if free := min(limit/2-p.used, limit/4*3-p.used-extra); n > free {
+		return &memoryError{what, n, free, limit}
+	}
+	p.used += n
+	return nil
+}
+
+func (p *memoryPool) release(n int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.used -= n
+}
+
+// canSpare reports whether n bytes can go to an additional instance. Such an
+// instance only adds throughput, so it leaves room for other plugins to start.
+func (p *memoryPool) canSpare(n int64) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.used+n <= p.limit()/3
+}
+
+// borrow runs f, which needs n bytes until it returns. It waits for other calls
+// of borrow if the memory is not enough for both.
+func (p *memoryPool) borrow(what string, n int64, f func()) error {
+	p.mu.Lock()
+	for {
+		limit := p.limit()
+		free := limit/4*3 - p.used
+		if n > free {
+			p.mu.Unlock()
+			return &memoryError{what, n, free, limit}
+		}
+		if n <= free-p.transient {
+			break
+		}
+		p.returned.Wait()
+	}
+	p.transient += n
+	p.mu.Unlock()
+	defer func() {
+		if n > p.limit()/8 {
+			debug.FreeOSMemory() // Machine code is outside of the heap, so the collector sees no pressure.
+		}
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.transient -= n
+		p.returned.Broadcast()
+	}()
+	f()
+	return nil
+}
+
+// reclaim prompts the release of plugins and modules that are no longer
+// configured, which happens when the garbage collector finds them.
+func reclaim() { runtime.GC() }
+
+// linearMemory is the memory of an instance. It implements wazero's allocator
+// interfaces in order to account for growth.
+type linearMemory struct {
+	pool     *memoryPool
+	initial  int64
+	buffer   []byte
+	reserved int64 // in the pool, including the instance's overhead
+}
+
+// newLinearMemory reserves what a new instance of the module needs.
+func newLinearMemory(pool *memoryPool, size meter.Size) (*linearMemory, error) {
+	m := &linearMemory{pool: pool, initial: size.Memory, reserved: size.Memory + size.Tables + instanceOverhead}
+	if err := pool.reserve("an instance of the plugin", m.reserved, 0); err != nil {
+		return nil, err
+	}
+	return m, nil
+}
+
+// Allocate implements [experimental.MemoryAllocator].
+func (m *linearMemory) Allocate(_, _ uint64) experimental.LinearMemory {
+	m.buffer = make([]byte, 0, m.initial)
+	return m
+}
+
+// Reallocate implements [experimental.LinearMemory]. If the memory cannot grow,
+// it panics, which wazero turns into a trap. A plugin that merely saw the
+// allocation fail might skip a check that it performs on Envoy.
+func (m *linearMemory) Reallocate(size uint64) []byte {
+	needed, current := int64(size), int64(cap(m.buffer)) //nolint:gosec // It is at most 4 GiB.
+	if needed > current {
+		// A plugin that leaks must leave some of the pool to the others.
+		ceiling := max(m.pool.limit()/4, m.initial+m.pool.limit()/8)
+		if needed > ceiling {
+			panic(limitError(fmt.Sprintf("plugin exceeded its memory limit of %d MiB, "+
+				"which depends on the waypoint's memory limit", ceiling>>20)))
+		}
+		capacity := min(max(needed, current+current/4), ceiling)
+		if err := m.pool.reserve("the plugin's growing memory", capacity-current, current); err != nil {
+			panic(err)
+		}
+		m.reserved += capacity - current
+		m.buffer = append(make([]byte, 0, capacity), m.buffer...)
+	}
+	m.buffer = m.buffer[:size]
+	return m.buffer
+}
+
+// Free implements [experimental.LinearMemory]. The instance calls release
+// instead, which also covers a failed instantiation.
+func (*linearMemory) Free() {}
+
+func (m *linearMemory) release() {
+	m.pool.release(m.reserved)
+	m.buffer, m.reserved = nil, 0
+}

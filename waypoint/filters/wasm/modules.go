@@ -1,0 +1,249 @@
+package wasm
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+	"weak"
+
+	"github.com/tetratelabs/wazero"
+	"github.com/tetratelabs/wazero/imports/wasi_snapshot_preview1"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/wasm/fetch"
+	"github.com/gowaypoint/gowaypoint/waypoint/filters/wasm/meter"
+
+	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
+)
+
+// module is a compiled module. All plugins with the same source share it.
+type module struct {
+	runtime wazero.Runtime
+	code    wazero.CompiledModule
+	old     bool // ABI 0.1.0: a header that is not there is empty text
+	has     [events]bool
+	size    meter.Size
+
+	missed sync.Map // functions that it has called and that are not here
+	misses atomic.Int32
+}
+
+// compileWithinLimit compiles a module if the pool has enough memory for that.
+func compileWithinLimit(pool *memoryPool, bytes []byte) (m *module, err error) {
+	size, err := meter.Measure(bytes)
+	if err != nil {
+		return nil, err
+	}
+	peak, retained := compileCost(len(bytes), size)
+	what := fmt.Sprintf("compiling this module of %.1f MiB", float64(len(bytes))/(1<<20))
+	if short := pool.borrow(what, peak, func() { m, err = compileModule(bytes) }); short != nil {
+		return nil, short
+	}
+	if err == nil {
+		err = pool.reserve("the compiled module", retained, 0)
+	}
+	if err != nil {
+		return nil, err
+	}
+	m.size = size
+	runtime.AddCleanup(m, pool.release, retained)
+	return m, nil
+}
+
+// compileModule compiles a module to machine code. It uses a single goroutine,
+// which leaves the other CPUs to requests and lets it recover from a panic.
+func compileModule(bytes []byte) (_ *module, err error) {
+	defer func() {
+		if v := recover(); v != nil {
+			err = fmt.Errorf("failed to compile the module: %v", v)
+		}
+	}()
+	metered, err := meter.Meter(bytes)
+	if err != nil {
+		return nil, err
+	}
+	ctx := context.Background()
+	m := &module{runtime: wazero.NewRuntime(ctx)}
+	fail := func(err error) (*module, error) {
+		_ = m.runtime.Close(ctx) // what went wrong before is better
+		text, _, _ := strings.Cut(err.Error(), "\n")
+		return nil, errors.New(text)
+	}
+	if m.code, err = m.runtime.CompileModule(ctx, metered); err != nil {
+		return fail(err)
+	}
+	version := ""
+	for e, name := range eventNames {
+		m.has[e] = m.code.ExportedFunctions()[name] != nil
+	}
+	for name := range m.code.ExportedFunctions() {
+		if v, ok := strings.CutPrefix(name, "proxy_abi_version_"); ok {
+			version = v
+		}
+	}
+	switch version {
+	case "0_1_0":
+		m.old = true
+	case "0_2_0", "0_2_1":
+	case "":
+		return fail(errors.New("not a Proxy-Wasm module: it does not export proxy_abi_version"))
+	default:
+		return fail(fmt.Errorf("unsupported Proxy-Wasm ABI version %s: versions 0.1.0 to 0.2.1 are supported", strings.ReplaceAll(version, "_", ".")))
+	}
+	for _, name := range []string{"wasi_snapshot_preview1", "wasi_unstable"} {
+		b := m.runtime.NewHostModuleBuilder(name)
+		wasi_snapshot_preview1.NewFunctionExporter().ExportFunctions(b)
+		if _, err := b.Instantiate(ctx); err != nil {
+			return fail(err)
+		}
+	}
+	if err := link(m.runtime, m.code); err != nil {
+		return fail(err)
+	}
+	runtime.AddCleanup(m, func(r wazero.Runtime) { _ = r.Close(context.Background()) }, m.runtime) // nothing can be done about it
+	return m, nil
+}
+
+// loading is a module that is being fetched, or has been.
+type loading struct {
+	state atomic.Pointer[loaded] // nil: nothing has come yet
+	tries atomic.Int32           // how often the state has changed
+}
+
+type loaded struct {
+	module *module
+	err    error
+}
+
+// Pauses between fetches of a module that cannot be had.
+const (
+	firstPause = 10 * time.Second
+	lastPause  = 10 * time.Minute
+)
+
+// source is where the code of a plugin is.
+func (h *host) source(c *wasmv3.VmConfig) (s fetch.Source, inline []byte, err error) {
+	local, remote := c.GetCode().GetLocal(), c.GetCode().GetRemote()
+	switch {
+	case len(local.GetInlineBytes()) > 0:
+		return s, local.GetInlineBytes(), nil
+	case local.GetInlineString() != "":
+		return s, []byte(local.GetInlineString()), nil
+	case local.GetFilename() != "":
+		if inline, err = readFile(local.GetFilename(), h.maxModuleBytes()); err != nil {
+			err = fmt.Errorf("failed to read the module: %w", err)
+		}
+		return s, inline, err
+	case remote.GetHttpUri().GetUri() == "":
+		return s, nil, errors.New("vm_config.code: is required")
+	}
+	env := c.GetEnvironmentVariables().GetKeyValues()
+	s = fetch.Source{URL: remote.GetHttpUri().GetUri(), SHA256: remote.GetSha256(), Timeout: remote.GetHttpUri().GetTimeout().AsDuration()}
+	if s.SHA256 == "nil" { // istiod's word for none
+		s.SHA256 = ""
+	}
+	if ref, ok := env[pullSecret]; ok {
+		if s.PullSecret = h.Secrets.find(ref); s.PullSecret == "" {
+			return s, nil, errors.New("image pull secret is missing")
+		}
+	}
+	return s, nil, nil
+}
+
+// maxModuleBytes returns the size of the largest module that may be read into
+// memory. A larger one could not be compiled anyway.
+func (h *host) maxModuleBytes() int64 {
+	return min(h.memory.limit()/8, cmp.Or(h.Fetch.MaxBytes, fetch.MaxBytes))
+}
+
+// explainSize adds what to do to an error about the size of a module.
+func explainSize(err error) error {
+	if _, ok := errors.AsType[*fetch.TooLargeError](err); ok {
+		return fmt.Errorf("%w; the limit is one eighth of the waypoint's memory limit, "+
+			"and at most ISTIO_WASM_MAX_BINARY_SIZE_BYTES", err)
+	}
+	return err
+}
+
+func readFile(name string, limit int64) ([]byte, error) {
+	f, err := os.Open(name) //nolint:gosec // the configuration names it
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = f.Close() }()
+	out, err := io.ReadAll(io.LimitReader(f, limit+1))
+	if err == nil && int64(len(out)) > limit {
+		err = explainSize(&fetch.TooLargeError{Limit: limit})
+	}
+	return out, err
+}
+
+// load returns the module of a source, which may still be on its way. A module is fetched once, unless its pull policy is Always and the WasmPlugin has changed. The name
+// is for the log.
+func (h *host) load(name string, s fetch.Source, inline []byte, c *wasmv3.VmConfig) *loading {
+	env := c.GetEnvironmentVariables().GetKeyValues()
+	sum := sha256.Sum256(inline)
+	key := s.URL + "\n" + s.SHA256 + "\n" + string(sum[:]) + "\n" + env[pullSecret] // with another secret the registry may answer otherwise
+	policy := env[forAgent+"WASM_IMAGE_PULL_POLICY"]
+	// As in Istio, the default is IfNotPresent, except for images tagged "latest".
+	latest := strings.HasPrefix(s.URL, "oci:") && strings.HasSuffix(s.URL, ":latest")
+	if always := policy == "Always" || policy != "IfNotPresent" && latest; always && s.SHA256 == "" {
+		key += "\n" + env[forAgent+"WASM_PLUGIN_RESOURCE_VERSION"]
+	}
+	l, _ := h.modules.Get(key, func() (*loading, error) {
+		l := &loading{}
+		go h.fetch(name, s, inline, weak.Make(l))
+		return l, nil
+	})
+	return l
+}
+
+// fetch gets and compiles a module. If that fails it tries again, until nobody wants the module any more.
+func (h *host) fetch(name string, s fetch.Source, inline []byte, to weak.Pointer[loading]) {
+	for pause := h.pause; ; pause = min(2*pause, lastPause) {
+		began := time.Now()
+		bytes, err := inline, error(nil)
+		if inline == nil {
+			s.MaxBytes = h.maxModuleBytes()
+			bytes, err = h.Fetch.Module(context.Background(), s)
+		}
+		got := &loaded{err: explainSize(err)}
+		if err == nil {
+			if got.module, got.err = compileWithinLimit(h.memory, bytes); isOutOfMemory(got.err) {
+				reclaim()
+			}
+		}
+		l := to.Value()
+		if l == nil {
+			return
+		}
+		if got.err != nil {
+			h.Log.Error("failed to fetch the Wasm plugin's module", "plugin", name, "url", fetch.Redact(s.URL), "err", got.err, "again_in", pause)
+		} else {
+			h.Log.Info("fetched the Wasm plugin's module", "plugin", name, "url", fetch.Redact(s.URL), "bytes", len(bytes), "took", time.Since(began).Round(time.Millisecond))
+		}
+		if old := l.state.Swap(got); old == nil || got.err == nil || old.err.Error() != got.err.Error() {
+			l.tries.Add(1)
+			h.changed()
+		}
+		l = nil //nolint:ineffassign,wastedassign // while this goroutine sleeps nobody else may want it
+		if got.err == nil || inline != nil && !isOutOfMemory(got.err) {
+			return
+		}
+		time.Sleep(pause)
+		if isOutOfMemory(got.err) {
+			reclaim()
+		}
+		if to.Value() == nil {
+			return
+		}
+	}
+}

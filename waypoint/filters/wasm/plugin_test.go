@@ -1,0 +1,300 @@
+package wasm
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"log/slog"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/gowaypoint/gowaypoint/telemetry/cel"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	httpv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/wasm/v3"
+	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
+)
+
+// file is a plugin whose module is a file of testdata.
+func file(t testing.TB, name, config string) *httpv3.Wasm {
+	t.Helper()
+	packed, err := anypb.New(wrapperspb.String(config))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &httpv3.Wasm{Config: &wasmv3.PluginConfig{Name: "p", Configuration: packed, Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{
+		Code: &corev3.AsyncDataSource{Specifier: &corev3.AsyncDataSource_Local{Local: &corev3.DataSource{Specifier: &corev3.DataSource_Filename{Filename: "testdata/" + name}}}},
+	}}}}
+}
+
+// text collects a log.
+type text struct {
+	mu sync.Mutex
+	b  bytes.Buffer
+}
+
+func (w *text) Write(p []byte) (int, error) { w.mu.Lock(); defer w.mu.Unlock(); return w.b.Write(p) }
+func (w *text) String() string              { w.mu.Lock(); defer w.mu.Unlock(); return w.b.String() }
+
+// compiled waits until a plugin is there, or is known not to come.
+func compilePlugin(t testing.TB, c filter.Compiler[filter.HTTP], name string, config proto.Message) (filter.HTTP, error) {
+	t.Helper()
+	for end := time.Now().Add(time.Minute); ; {
+		f, err := c.New(name, config)
+		var waits *waitError
+		if a, ok := f.(*absent); ok && a.pending != nil {
+			waits = &waitError{pending: a.pending}
+		}
+		if waits == nil && !errors.As(err, &waits) || !waits.pending.Holds {
+			return f, err
+		}
+		for !waits.pending.Over() {
+			if time.Now().After(end) {
+				t.Fatal("it takes too long")
+			}
+			time.Sleep(time.Millisecond)
+		}
+	}
+}
+
+func start(t testing.TB, config string) (*httpFilter, *text) {
+	t.Helper()
+	return startWithin(t, config, nil)
+}
+
+// startWithin is like start, but sets the proxy's memory limit.
+func startWithin(t testing.TB, config string, memoryLimit func() int64) (*httpFilter, *text) {
+	t.Helper()
+	log := &text{}
+	f, err := compilePlugin(t, HTTP(Options{CEL: cel.NewEnv(nil), Stats: metrics.NewStats(), Log: slog.New(slog.NewTextHandler(log, nil)), MemoryLimit: memoryLimit}), "wasm", file(t, "plugin.wasm", config))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return f.(*httpFilter), log
+}
+
+// What a plugin does with a request's head, by the header x-do; see testdata/rust.
+func TestRequest(t *testing.T) {
+	f, log := start(t, "hello")
+	for do, want := range map[string]string{
+		"greet": "x-greeting: hello", "add": "x-a: 1|x-a: added", "replace": "x-a: replaced", "remove": "", "pairs": "x-number: one", "missing": "x-a: 1|x-there: false",
+		"property:request.method": "x-property: GET", "property:request.headers.x-a": "x-property: 1", "property:source.port": "x-property: 4321",
+		"property:plugin_name": "x-property: p", "property:no.such": "x-property: none", "count": "x-count: 0", "share:v": "x-shared: v Err(CasMismatch)",
+		"set:gold property:mine": "x-property: gold", "log:hello": "x-a: 1", "unknown": "x-a: 1",
+	} {
+		x := filtertest.New("GET", "/cart", "x-do: "+do, "x-a: 1")
+		if f.Request(x) != filter.Continue {
+			t.Errorf("%s: the request does not go on", do)
+		}
+		f.Finish(x)
+		got := ""
+		x.Request.Fields.Lines(func(name, value string) bool {
+			if name != "x-do" {
+				got += "|" + name + ": " + value
+			}
+			return true
+		})
+		if !strings.Contains(got, want) || do == "remove" && got != "" {
+			t.Errorf("%s: %s, want %s", do, got, want)
+		}
+	}
+	for _, want := range []string{"wasm log: hello", "no_such_function"} {
+		if !strings.Contains(log.String(), want) {
+			t.Errorf("%q is not in the log: %s", want, log)
+		}
+	}
+	if notes := strings.Join(f.Notes(), ""); !strings.Contains(notes, "no_such_function") {
+		t.Errorf("notes %q", notes)
+	}
+	x := filtertest.New("GET", "/cart", "x-do: deny")
+	if f.Request(x) != filter.Stop {
+		t.Error("the request goes on")
+	}
+	if r := x.TakeReply(); r.Status != 403 || r.Body != "no\n" || strings.Join(r.Headers, " ") != "x-by plugin x-by twice" {
+		t.Errorf("%+v", r)
+	}
+}
+
+// read is what comes out of a source.
+func read(t *testing.T, s filter.Source) string {
+	t.Helper()
+	b := new(bytes.Buffer)
+	if _, err := b.ReadFrom(struct{ filter.Source }{s}); err != nil {
+		return err.Error()
+	}
+	return b.String()
+}
+
+// Plugins hold bodies back, change them, and answer while one is on its way.
+func TestBodies(t *testing.T) {
+	f, _ := start(t, "")
+	for do, want := range map[string]string{"request-body": "HELLO", "": "hello", "body-denied": "wasm_local_response"} {
+		x := filtertest.New("POST", "/", "x-do: "+do)
+		filtertest.LifeOf(x).Body = []byte("hello")
+		if f.Request(x) != filter.Continue {
+			t.Fatal("the request does not go on")
+		}
+		if got := read(t, filtertest.LifeOf(x).Given); got != want {
+			t.Errorf("%q: %q, want %q", do, got, want)
+		}
+	}
+	for do, want := range map[string]string{"response-body": "<hello>", "response-pieces": "hello 5 bytes"} {
+		x := filtertest.New("GET", "/", "x-do: "+do)
+		f.Request(x)
+		x.Response = &message.Head{Status: 200}
+		x.Response.Fields.Set(header.ContentLength, "5")
+		filtertest.LifeOf(x).Body = []byte("hello")
+		f.Response(x)
+		if got := read(t, filtertest.LifeOf(x).Given); got != want || x.Response.Fields.Has(header.ContentLength) {
+			t.Errorf("%q: %q, want %q", do, got, want)
+		}
+	}
+}
+
+// Properties tell of the request and of the answer's head, while the plugin looks at that, and at its body.
+func TestPropertiesOfAnAnswer(t *testing.T) {
+	f, _ := start(t, "")
+	x := filtertest.New("GET", "/", "x-a: 1")
+	f.Request(x)
+	x.Response = &message.Head{Status: 404}
+	filtertest.LifeOf(x).Body = []byte("hello")
+	f.Response(x)
+	s := x.Local(f).(*stream)
+	for _, s.here = range []bool{true, false} {
+		s.in.current = s
+		code, _ := s.in.property([]string{"response", "code"})
+		if a, _ := s.in.property([]string{"request", "headers", "x-a"}); string(a) != "1" || len(code) != 8 || binary.LittleEndian.Uint64(code) != 404 {
+			t.Errorf("at its head %v: x-a %q, code %v", s.here, a, code)
+		}
+	}
+}
+
+// A plugin may add trailers where a body ends.
+func TestAddedTrailer(t *testing.T) {
+	f, _ := start(t, "")
+	x := filtertest.New("GET", "/", "x-do: trailer")
+	f.Request(x)
+	x.Response = &message.Head{Status: 200}
+	filtertest.LifeOf(x).Body = []byte("hello")
+	f.Response(x)
+	if got := read(t, filtertest.LifeOf(x).Given); got != "hello" {
+		t.Errorf("%q", got)
+	}
+	trailers := filtertest.LifeOf(x).Given.Trailer()
+	if trailers == nil {
+		t.Fatal("there are none")
+	}
+	if v, _ := trailers.Get("x-size"); v != "5" {
+		t.Errorf("x-size: %q", v)
+	}
+}
+
+// A plugin that panics, loops or grows ends its own request as its policy says, soon, and others go on.
+func TestTrouble(t *testing.T) {
+	// Growing to the default limit takes most of a minute under the race detector.
+	f, log := startWithin(t, "", mebibytes(256))
+	for do, want := range map[string]string{"panic": "unreachable", "loop": "exceeded its execution limit", "grow": "exceeded its memory limit"} {
+		other := filtertest.New("GET", "/", "x-do: response")
+		f.Request(other)
+		x := filtertest.New("GET", "/", "x-do: "+do)
+		began := time.Now()
+		if f.Request(x) != filter.Stop || x.TakeReply().Status != 503 {
+			t.Errorf("%s: no 503", do)
+		}
+		if took := time.Since(began); took > 20*time.Second {
+			t.Errorf("%s took %v", do, took)
+		}
+		other.Response = &message.Head{Status: 200}
+		f.Response(other)
+		if v, _ := other.Response.Get("x-from"); v != "plugin" {
+			t.Errorf("%s: another request's answer has not been seen", do)
+		}
+		if !strings.Contains(log.String(), want) {
+			t.Errorf("%s: %s", do, log)
+		}
+		f.plugin.logged.Store(0)
+	}
+	f.open = true
+	x := filtertest.New("GET", "/", "x-do: panic")
+	if f.Request(x) != filter.Continue {
+		t.Error("with FAIL_OPEN it does not go on")
+	}
+	x.Response = &message.Head{Status: 200}
+	f.Response(x)
+	f.Finish(x)
+}
+
+func TestRefusedConfiguration(t *testing.T) {
+	_, err := compilePlugin(t, HTTP(Options{}), "wasm", file(t, "plugin.wasm", "refuse"))
+	if err == nil || !strings.Contains(err.Error(), "rejected its configuration") {
+		t.Error(err)
+	}
+	_, err = compilePlugin(t, HTTP(Options{}), "wasm", file(t, "rust/src/lib.rs", ""))
+	if err == nil || !strings.Contains(err.Error(), "not a WebAssembly") {
+		t.Error(err)
+	}
+}
+
+// A plugin's timer runs until nobody uses the plugin any more.
+func TestTicks(t *testing.T) {
+	f, _ := start(t, "tick")
+	for end := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
+		x := filtertest.New("GET", "/", "x-do: ticks")
+		f.Request(x)
+		if v, _ := x.Request.Get("x-ticks"); v == "true" {
+			return
+		}
+		if time.Now().After(end) {
+			t.Fatal("the plugin's timer does not run")
+		}
+	}
+}
+
+// What a plugin in Rust costs that reads one header of a request and adds another.
+func BenchmarkPlugin(b *testing.B) {
+	defer debug.SetGCPercent(debug.SetGCPercent(800)) // a waypoint's young heap is collected as rarely
+	f, _ := start(b, "")
+	x := filtertest.New("GET", "/", "x-do: add", "x-a: 1")
+	b.ReportAllocs()
+	for b.Loop() {
+		x.Request.Fields.DelName("x-a")
+		f.Request(x)
+		f.Finish(x)
+		filtertest.LifeOf(x).End()
+	}
+}
+
+// A list of pairs is read as it was written, and other bytes are refused or read within their bounds.
+func FuzzPairs(f *testing.F) {
+	writePairs := func(list [][2]string) []byte {
+		var all [][2][]byte
+		for _, p := range list {
+			all = append(all, [2][]byte{[]byte(p[0]), []byte(p[1])})
+		}
+		return cel.Pairs(all)
+	}
+	f.Add(writePairs([][2]string{{"a", "b"}, {"", ""}}))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		list, ok := readPairs(b)
+		if !ok {
+			return
+		}
+		again, ok := readPairs(writePairs(list))
+		if !ok || !slices.Equal(list, again) {
+			t.Errorf("%q became %q", list, again)
+		}
+	})
+}
