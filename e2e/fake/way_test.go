@@ -14,8 +14,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
-	"github.com/gowaypoint/gowaypoint/authz/x/way"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
@@ -29,7 +29,7 @@ func TestWay(t *testing.T) {
 	m := Start(t, Options{Manifests: text})
 	set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(base + "\n---\n" + text)}}, manifest.Options{})
 	must(t, err)
-	judge := way.Judge{Set: set, Paths: pathnorm.Base}
+	judge := proxypath.Judge{Set: set, Paths: pathnorm.Base}
 	said := map[string]int{}
 	for i := range services {
 		attached := m.ztunnelPolicies(podOf(i))
@@ -40,7 +40,7 @@ func TestWay(t *testing.T) {
 				q := query.Query{
 					Source: "cluster.local/ns/" + pod.Namespace + "/sa/" + pod.Account, Method: method, Path: path, Host: fmt.Sprintf("way-%d", i), Port: 80, SourceIP: netip.MustParseAddr(pod.IP),
 				}
-				answer, err := judge.Ask(way.Options{Choice: manifest.Choice{For: fmt.Sprintf("Service/default/way-%d", i)}}, &q)
+				answer, err := judge.Ask(proxypath.Options{Choice: manifest.Choice{For: fmt.Sprintf("Service/default/way-%d", i)}}, &q)
 				must(t, err)
 				if len(answer.Said) != 1 {
 					t.Fatalf("%d ways: %v", len(answer.Said), answer.Why())
@@ -51,10 +51,10 @@ func TestWay(t *testing.T) {
 					word := fmt.Sprint(s.Enforcer, " ", s.Decision())
 					said[word]++
 					switch {
-					case s.Enforcer == istio.ByWaypoint && s.Decision() == way.Deny:
+					case s.Enforcer == istio.ByWaypoint && s.Decision() == proxypath.Deny:
 						status = 403
 					case s.Enforcer == istio.ByZtunnel:
-						reached = s.Decision() != way.Deny
+						reached = s.Decision() != proxypath.Deny
 					}
 				}
 				m.Do(t, fmt.Sprintf("await %s way-%d:80%s from=%s => %d", method, i, path, client, status))

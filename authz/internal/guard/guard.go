@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz"
-	"github.com/gowaypoint/gowaypoint/authz/x/words"
+	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 )
 
 // Refused is what the client is told, in Envoy's words. Why is for logs.
@@ -50,7 +50,7 @@ func Decide(chain authz.Chain, readings ...*authz.Request) Verdict {
 	for i, r := range readings {
 		v := chain.Decide(r)
 		if !v.Allowed {
-			out := Verdict{Reason: words.Sentence(chain[v.Stage].Enforced.Why(r, clauses))}
+			out := Verdict{Reason: reasontext.Sentence(chain[v.Stage].Enforced.Why(r, clauses))}
 			if !v.Source.IsZero() {
 				out.Policy = v.Source.Namespace + "/" + v.Source.Name
 			}
@@ -62,7 +62,7 @@ func Decide(chain authz.Chain, readings ...*authz.Request) Verdict {
 		}
 		if v.Custom != nil {
 			return Verdict{Reason: fmt.Sprintf("CUSTOM policy %s matched, but this middleware cannot call extension "+
-				"providers", words.Rule(v.Custom.Policy, v.Custom.Source))}
+				"providers", reasontext.Rule(v.Custom.Policy, v.Custom.Source))}
 		}
 	}
 	return decideDryRun(chain, readings)
@@ -75,7 +75,7 @@ func decideDryRun(chain authz.Chain, readings []*authz.Request) Verdict {
 	}
 	for _, r := range readings {
 		if v := chain.DecideAsEnforced(r); !v.Allowed {
-			out := Verdict{Allowed: true, DryRun: true, Reason: words.Sentence(chain[v.Stage].Shadow.Why(r, clauses))}
+			out := Verdict{Allowed: true, DryRun: true, Reason: reasontext.Sentence(chain[v.Stage].Shadow.Why(r, clauses))}
 			if !v.Source.IsZero() {
 				out.Policy = v.Source.Namespace + "/" + v.Source.Name
 			}

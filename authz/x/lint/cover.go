@@ -9,23 +9,23 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
 // prover decides what can be proved of the patterns of a mesh. "No" always means "not proved".
 type prover struct {
 	target   istio.Target
-	compiled map[string]alternative.Matcher // tests that were asked before
+	compiled map[string]dnf.Matcher // tests that were asked before
 }
 
 // maxCompiled bounds what is remembered: policies that are compared with each other stand together.
 const maxCompiled = 2000
 
-func newProver(t istio.Target) prover { return prover{t, map[string]alternative.Matcher{}} }
+func newProver(t istio.Target) prover { return prover{t, map[string]dnf.Matcher{}} }
 
 // alternative reports whether whatever matches b matches a too.
-func (pr prover) alternative(a, b *alternative.Alternative) bool {
+func (pr prover) alternative(a, b *dnf.Alternative) bool {
 	for i := range a.Tests {
 		if !pr.implied(&a.Tests[i], a, b) {
 			return false
@@ -35,14 +35,14 @@ func (pr prover) alternative(a, b *alternative.Alternative) bool {
 }
 
 // implied reports whether everything that matches b passes the test t of a.
-func (pr prover) implied(t *alternative.Test, a, b *alternative.Alternative) bool {
-	if len(t.Values) > 0 && !pr.anyOf(b, t.Dimension, func(o *alternative.Test) bool {
+func (pr prover) implied(t *dnf.Test, a, b *dnf.Alternative) bool {
+	if len(t.Values) > 0 && !pr.anyOf(b, t.Dimension, func(o *dnf.Test) bool {
 		return len(o.Values) > 0 && all(o.Values, func(v string) bool { return pr.oneCovers(t, a, o, b, v) })
 	}) {
 		return false
 	}
 	return all(t.Not, func(n string) bool {
-		return pr.anyOf(b, t.Dimension, func(o *alternative.Test) bool {
+		return pr.anyOf(b, t.Dimension, func(o *dnf.Test) bool {
 			if sameForm(t, o, a, b) && some(o.Not, func(v string) bool { return pr.covers(o, v, t, n, a.Object().Namespace) }) {
 				return true
 			}
@@ -51,7 +51,7 @@ func (pr prover) implied(t *alternative.Test, a, b *alternative.Alternative) boo
 	})
 }
 
-func (pr prover) anyOf(b *alternative.Alternative, d alternative.Dimension, f func(*alternative.Test) bool) bool {
+func (pr prover) anyOf(b *dnf.Alternative, d dnf.Dimension, f func(*dnf.Test) bool) bool {
 	for i := range b.Tests {
 		if o := &b.Tests[i]; o.Dimension == d && f(o) {
 			return true
@@ -61,7 +61,7 @@ func (pr prover) anyOf(b *alternative.Alternative, d alternative.Dimension, f fu
 }
 
 // oneCovers reports whether a value of test t covers the value v of test o.
-func (pr prover) oneCovers(t *alternative.Test, a *alternative.Alternative, o *alternative.Test, b *alternative.Alternative, v string) bool {
+func (pr prover) oneCovers(t *dnf.Test, a *dnf.Alternative, o *dnf.Test, b *dnf.Alternative, v string) bool {
 	if sameForm(t, o, a, b) {
 		if some(t.Values, func(mine string) bool { return pr.covers(t, mine, o, v, a.Object().Namespace) }) {
 			return true
@@ -75,7 +75,7 @@ func (pr prover) oneCovers(t *alternative.Test, a *alternative.Alternative, o *a
 		only.Not = nil
 		return pr.matches(only, a, r) == len(r)
 	}
-	if t.Dimension.Kind != alternative.Source {
+	if t.Dimension.Kind != dnf.Source {
 		return false
 	}
 	switch form(t) {
@@ -90,7 +90,7 @@ func (pr prover) oneCovers(t *alternative.Test, a *alternative.Alternative, o *a
 	return false
 }
 
-func namespaceOf(account string, a *alternative.Alternative) string {
+func namespaceOf(account string, a *dnf.Alternative) string {
 	if ns, _, ok := strings.Cut(account, "/"); ok {
 		return ns
 	}
@@ -98,7 +98,7 @@ func namespaceOf(account string, a *alternative.Alternative) string {
 }
 
 // excludes reports whether nothing that the value v of o matches is matched by n, an exception of t.
-func (pr prover) excludes(t *alternative.Test, a *alternative.Alternative, o *alternative.Test, b *alternative.Alternative, n, v string) bool {
+func (pr prover) excludes(t *dnf.Test, a *dnf.Alternative, o *dnf.Test, b *dnf.Alternative, n, v string) bool {
 	if r := pr.concrete(o, v); r != nil {
 		only := *t
 		only.Values, only.Not = []string{n}, nil
@@ -108,12 +108,12 @@ func (pr prover) excludes(t *alternative.Test, a *alternative.Alternative, o *al
 }
 
 // matches counts the requests that match one test of a; -1 when that cannot be told.
-func (pr prover) matches(t alternative.Test, a *alternative.Alternative, requests []*authz.Request) int {
+func (pr prover) matches(t dnf.Test, a *dnf.Alternative, requests []*authz.Request) int {
 	key := fmt.Sprintf("%s %s %q %q", a.Object().Namespace, t.Name, t.Values, t.Not)
 	m, known := pr.compiled[key]
 	if !known {
 		var err error
-		if m, err = alternative.Compile([]alternative.Test{t}, a.Object().Namespace, pr.target); err != nil {
+		if m, err = dnf.Compile([]dnf.Test{t}, a.Object().Namespace, pr.target); err != nil {
 			return -1
 		}
 		if len(pr.compiled) >= maxCompiled {
@@ -131,7 +131,7 @@ func (pr prover) matches(t alternative.Test, a *alternative.Alternative, request
 }
 
 // form is the way in which a test is written: principals, or a condition on source.principal, are the same.
-func form(t *alternative.Test) string {
+func form(t *dnf.Test) string {
 	switch t.Name {
 	case "source.principal":
 		return "principals"
@@ -148,20 +148,20 @@ func form(t *alternative.Test) string {
 }
 
 // sameForm reports whether values of two tests mean the same when they are written the same.
-func sameForm(t, o *alternative.Test, a, b *alternative.Alternative) bool {
+func sameForm(t, o *dnf.Test, a, b *dnf.Alternative) bool {
 	switch t.Dimension.Kind {
-	case alternative.Source, alternative.Token:
+	case dnf.Source, dnf.Token:
 		return form(t) == form(o) && (form(t) != "serviceAccounts" || a.Object().Namespace == b.Object().Namespace)
-	case alternative.Path, alternative.Method, alternative.Host: // request.headers[:path] is compared with the query
+	case dnf.Path, dnf.Method, dnf.Host: // request.headers[:path] is compared with the query
 		return t.Name == o.Name
 	}
 	return true
 }
 
 // single reports whether a request has at most one value of the dimension. A header may come twice, a claim be a list.
-func single(d alternative.Dimension) bool {
+func single(d dnf.Dimension) bool {
 	switch d.Kind {
-	case alternative.Head, alternative.Claim, alternative.Metadata, alternative.Unknown:
+	case dnf.Head, dnf.Claim, dnf.Metadata, dnf.Unknown:
 		return false
 	}
 	return true
@@ -169,7 +169,7 @@ func single(d alternative.Dimension) bool {
 
 // concrete are requests with every value that a test value without wildcards matches: more than one for a principal, which
 // stands for all of the mesh's trust domains. It is nil where these are not known.
-func (pr prover) concrete(t *alternative.Test, v string) []*authz.Request {
+func (pr prover) concrete(t *dnf.Test, v string) []*authz.Request {
 	if strings.ContainsAny(v, "*{") || v == "" {
 		return nil
 	}
@@ -221,7 +221,7 @@ func (pr prover) aliases(v string) []string {
 }
 
 // forms are the values that a test value stands for in policies of a namespace.
-func (pr prover) forms(t *alternative.Test, v, namespace string) []string {
+func (pr prover) forms(t *dnf.Test, v, namespace string) []string {
 	switch form(t) {
 	case "principals":
 		return pr.aliases(v)
@@ -234,30 +234,30 @@ func (pr prover) forms(t *alternative.Test, v, namespace string) []string {
 }
 
 // covers reports whether the value x of t matches whatever the value y of o matches. The tests are of the same form.
-func (pr prover) covers(t *alternative.Test, x string, o *alternative.Test, y, namespace string) bool {
+func (pr prover) covers(t *dnf.Test, x string, o *dnf.Test, y, namespace string) bool {
 	return all(pr.forms(o, y, namespace), func(w string) bool {
 		return some(pr.forms(t, x, namespace), func(v string) bool { return covers(t.Dimension, v, w) })
 	})
 }
 
 // disjoint reports whether nothing matches both values. The tests are of the same form.
-func (pr prover) disjoint(t *alternative.Test, x string, o *alternative.Test, y, namespace string) bool {
+func (pr prover) disjoint(t *dnf.Test, x string, o *dnf.Test, y, namespace string) bool {
 	return all(pr.forms(o, y, namespace), func(w string) bool {
 		return all(pr.forms(t, x, namespace), func(v string) bool { return disjoint(t.Dimension, v, w) })
 	})
 }
 
 // covers reports whether the pattern a matches whatever b matches.
-func covers(d alternative.Dimension, a, b string) bool {
+func covers(d dnf.Dimension, a, b string) bool {
 	switch d.Kind {
-	case alternative.SourceIP, alternative.RemoteIP, alternative.DestinationIP:
+	case dnf.SourceIP, dnf.RemoteIP, dnf.DestinationIP:
 		p, q, ok := prefixes(a, b)
 		return ok && p.Bits() <= q.Bits() && p.Contains(q.Addr())
-	case alternative.Port:
+	case dnf.Port:
 		return a == b
-	case alternative.Host:
+	case dnf.Host:
 		a, b = strings.ToLower(a), strings.ToLower(b)
-	case alternative.Source, alternative.Token:
+	case dnf.Source, dnf.Token:
 		if strings.Count(a, "*") == 1 && strings.Contains(strings.Trim(a, "*"), "*") { // of namespaces
 			return a == b
 		}
@@ -293,12 +293,12 @@ func covered(template, path string) bool {
 }
 
 // disjoint reports whether no value matches both patterns.
-func disjoint(d alternative.Dimension, a, b string) bool {
+func disjoint(d dnf.Dimension, a, b string) bool {
 	switch d.Kind {
-	case alternative.SourceIP, alternative.RemoteIP, alternative.DestinationIP:
+	case dnf.SourceIP, dnf.RemoteIP, dnf.DestinationIP:
 		p, q, ok := prefixes(a, b)
 		return ok && !p.Overlaps(q)
-	case alternative.Host:
+	case dnf.Host:
 		a, b = strings.ToLower(a), strings.ToLower(b)
 	}
 	wild := func(s string) bool { return strings.ContainsAny(s, "*{") }

@@ -10,7 +10,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
@@ -30,7 +30,7 @@ func TestProofsHold(t *testing.T) {
 		if r.IntN(3) == 0 { // a DENY matches what is uncertain as well
 			p.Spec.Action = securityv1beta1.AuthorizationPolicy_DENY
 		}
-		all := alternative.Of([]istio.Policy{p})
+		all := dnf.Of([]istio.Policy{p})
 		if len(all) != 2 {
 			t.Fatal(len(all))
 		}
@@ -119,12 +119,12 @@ func loosened(r *rand.Rand, rule *securityv1beta1.Rule) *securityv1beta1.Rule {
 		}
 	}
 	for _, f := range out.GetFrom() {
-		if change(f.GetSource().ProtoReflect()); len(alternative.SourceTests("", f.GetSource())) == 0 {
+		if change(f.GetSource().ProtoReflect()); len(dnf.SourceTests("", f.GetSource())) == 0 {
 			out.From = nil
 		}
 	}
 	for _, o := range out.GetTo() {
-		if change(o.GetOperation().ProtoReflect()); len(alternative.OperationTests("", o.GetOperation())) == 0 {
+		if change(o.GetOperation().ProtoReflect()); len(dnf.OperationTests("", o.GetOperation())) == 0 {
 			out.To = nil
 		}
 	}
@@ -157,14 +157,14 @@ func randomRule(r *rand.Rand) *securityv1beta1.Rule {
 		s.Principals, s.NotPrincipals = pick(vocabulary["principals"], 3), pick(vocabulary["principals"], 5)
 		s.Namespaces, s.NotNamespaces = pick(vocabulary["namespaces"], 3), pick(vocabulary["namespaces"], 5)
 	}
-	if len(alternative.SourceTests("", s)) > 0 {
+	if len(dnf.SourceTests("", s)) > 0 {
 		rule.From = []*securityv1beta1.Rule_From{{Source: s}}
 	}
 	o := &securityv1beta1.Operation{
 		Methods: pick(vocabulary["methods"], 4), NotMethods: pick(vocabulary["methods"], 6), Paths: pick(vocabulary["paths"], 3), NotPaths: pick(vocabulary["paths"], 5),
 		Hosts: pick(vocabulary["hosts"], 5), NotHosts: pick(vocabulary["hosts"], 8), Ports: pick(vocabulary["ports"], 8), NotPorts: pick(vocabulary["ports"], 8),
 	}
-	if len(alternative.OperationTests("", o)) > 0 {
+	if len(dnf.OperationTests("", o)) > 0 {
 		rule.To = []*securityv1beta1.Rule_To{{Operation: o}}
 	}
 	for _, key := range []string{"request.headers[x]", "request.auth.claims[groups]", "request.auth.audiences", "source.namespace", "source.principal", "request.headers[:path]", "destination.port", "connection.sni"} {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
 // coverers finds the alternatives that may cover another one. Who covers an alternative covers each of its values, and is found by its own (see keys). It is
@@ -17,7 +17,7 @@ type coverers struct {
 }
 
 type coverer struct {
-	*alternative.Alternative
+	*dnf.Alternative
 	policy *policy
 	place  int
 }
@@ -64,7 +64,7 @@ func newCoverers(policies []*policy) *coverers {
 }
 
 // anchorsOf are the keys of each test of which all values have one.
-func (c *coverers) anchorsOf(a *alternative.Alternative) [][]key {
+func (c *coverers) anchorsOf(a *dnf.Alternative) [][]key {
 	var out [][]key
 	for i := range a.Tests {
 		t := &a.Tests[i]
@@ -85,7 +85,7 @@ func (c *coverers) anchorsOf(a *alternative.Alternative) [][]key {
 }
 
 // candidates may cover a, in their order.
-func (c *coverers) candidates(a *alternative.Alternative) []coverer {
+func (c *coverers) candidates(a *dnf.Alternative) []coverer {
 	out := slices.Clone(c.loose)
 	for i := range a.Tests {
 		t := &a.Tests[i]
@@ -94,14 +94,14 @@ func (c *coverers) candidates(a *alternative.Alternative) []coverer {
 		}
 		add := func(k key) { out = append(out, c.anchored[k]...) }
 		switch t.Dimension.Kind {
-		case alternative.Source:
+		case dnf.Source:
 			if own, ok := c.anchor(a, t, t.Values[0]); ok {
 				add(own)
 				if namespace, _, whole := strings.Cut(own.text, "/"); whole {
 					add(key{t.Dimension, '=', 0, namespace})
 				}
 			}
-		case alternative.Token, alternative.Metadata, alternative.Unknown:
+		case dnf.Token, dnf.Metadata, dnf.Unknown:
 		default:
 			c.over(t.Dimension, t.Values[0], add)
 		}
@@ -111,11 +111,11 @@ func (c *coverers) candidates(a *alternative.Alternative) []coverer {
 }
 
 // anchor is the key of a value: for a client its namespace and account, or the namespace alone. What is written in several ways has none.
-func (c *coverers) anchor(a *alternative.Alternative, t *alternative.Test, v string) (key, bool) {
+func (c *coverers) anchor(a *dnf.Alternative, t *dnf.Test, v string) (key, bool) {
 	switch t.Dimension.Kind {
-	case alternative.Token, alternative.Metadata, alternative.Unknown:
+	case dnf.Token, dnf.Metadata, dnf.Unknown:
 		return key{}, false
-	case alternative.Source:
+	case dnf.Source:
 		namespace, account, ok := clientIn(a, t, v)
 		if !ok || strings.ContainsAny(namespace, "*{") {
 			return key{}, false
@@ -129,7 +129,7 @@ func (c *coverers) anchor(a *alternative.Alternative, t *alternative.Test, v str
 }
 
 // clientIn is the namespace of the clients that a value is for, and the account if it is for one.
-func clientIn(a *alternative.Alternative, t *alternative.Test, v string) (namespace, account string, ok bool) {
+func clientIn(a *dnf.Alternative, t *dnf.Test, v string) (namespace, account string, ok bool) {
 	switch form(t) {
 	case "principals":
 		_, rest, found := strings.Cut(v, "/ns/")

@@ -8,7 +8,7 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
 // Whatever covers an alternative is among its candidates: the index leaves out nothing that the comparison of all with all would find.
@@ -42,7 +42,7 @@ func TestCandidatesHaveAllCoverers(t *testing.T) {
 			rule.When = []*securityv1beta1.Condition{{Key: "request.auth.claims[role]", Values: pick("admin", "user", "*")}}
 		}
 		one := istio.Policy{Namespace: []string{"web", "api"}[i%2], Name: "p", Spec: &securityv1beta1.AuthorizationPolicy{Rules: []*securityv1beta1.Rule{rule}}}
-		policies = append(policies, &policy{place: i, alternatives: alternative.Of([]istio.Policy{one})})
+		policies = append(policies, &policy{place: i, alternatives: dnf.Of([]istio.Policy{one})})
 	}
 	c := newCoverers(policies)
 	pr := newProver(istio.Target{TrustDomains: []string{"cluster.local", "old"}})

@@ -12,7 +12,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
@@ -107,7 +107,7 @@ func (l *linter) alone(p *policy, spec *securityv1beta1.AuthorizationPolicy) map
 	object, as := *p.Policy, *p
 	object.Spec = spec
 	as.Policy, as.failed = &object, false
-	as.alternatives = alternative.Of([]istio.Policy{object.Policy})
+	as.alternatives = dnf.Of([]istio.Policy{object.Policy})
 	one := *l
 	one.trying, one.places = true, nil
 	one.policies, one.findings, one.has = []*policy{&as}, nil, map[string]bool{}
@@ -199,7 +199,7 @@ func (l *linter) changesNothing(o *offered, rule int) bool {
 }
 
 // valueMatchers ask for the value that is corrected, and for what stands in its place.
-func (l *linter) valueMatchers(o *offered) (old, corrected alternative.Matcher, ok bool) {
+func (l *linter) valueMatchers(o *offered) (old, corrected dnf.Matcher, ok bool) {
 	list, at := cutIndex(o.Field)
 	for _, t := range l.tests(o.policy) {
 		values := t.Values
@@ -216,14 +216,14 @@ func (l *linter) valueMatchers(o *offered) (old, corrected alternative.Matcher, 
 		if t.Values, t.Not = values[at:at+1], nil; o.Field == list {
 			t.Values, with = values, slices.Concat(values, with)
 		}
-		if old, err = alternative.Compile([]alternative.Test{t}, o.policy.Namespace, l.target()); err != nil {
-			old = alternative.Matcher{} // istiod refuses it
+		if old, err = dnf.Compile([]dnf.Test{t}, o.policy.Namespace, l.target()); err != nil {
+			old = dnf.Matcher{} // istiod refuses it
 		}
 		if len(with) == 0 {
 			return old, old, true // nothing may change
 		}
 		t.Values = with
-		corrected, err = alternative.Compile([]alternative.Test{t}, o.policy.Namespace, l.target())
+		corrected, err = dnf.Compile([]dnf.Test{t}, o.policy.Namespace, l.target())
 		return old, corrected, err == nil
 	}
 	return old, corrected, false

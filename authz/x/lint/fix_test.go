@@ -16,7 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/lint"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
-	"github.com/gowaypoint/gowaypoint/authz/x/way"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
 // Each fix that lint offers anywhere in these tests is made in the file, as a person would. Then the finding is gone, nothing else is found, and a comparison of
@@ -149,9 +149,9 @@ func changed(t *testing.T, before, after string) []policydiff.Change {
 		sides[i] = policydiff.Side{Set: s, Paths: pathnorm.Base}
 	}
 	var out []policydiff.Change
-	for _, o := range way.Targets(sides[0].Set) {
+	for _, o := range proxypath.Targets(sides[0].Set) {
 		for i := range sides {
-			sides[i].Options = way.Options{Choice: manifest.Choice{For: manifest.ObjectName(o)}, Exact: true}
+			sides[i].Options = proxypath.Options{Choice: manifest.Choice{For: manifest.ObjectName(o)}, Exact: true}
 		}
 		report, err := policydiff.Compare(sides[0], sides[1], policydiff.Options{Limit: 2000})
 		if err != nil {

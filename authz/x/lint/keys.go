@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
 // keys find, among thousands of values, those that may cover another one. A value is kept by what it says plainly: all of its text, the text before or behind its
@@ -14,14 +14,14 @@ type keys struct {
 }
 
 type key struct {
-	dimension alternative.Dimension
+	dimension dnf.Dimension
 	form      byte // '=' all of a text, '<' its beginning, '>' its end, '/' a range
 	n         int
 	text      string
 }
 
 // add returns the key of a value; ok is false for one that covers nothing.
-func (k *keys) add(d alternative.Dimension, v string) (own key, ok bool) {
+func (k *keys) add(d dnf.Dimension, v string) (own key, ok bool) {
 	if own, ok = keyOf(d, v); ok {
 		if k.lengths == nil {
 			k.lengths = map[key]bool{}
@@ -31,12 +31,12 @@ func (k *keys) add(d alternative.Dimension, v string) (own key, ok bool) {
 	return own, ok
 }
 
-func keyOf(d alternative.Dimension, v string) (key, bool) {
+func keyOf(d dnf.Dimension, v string) (key, bool) {
 	if isAddress(d) {
 		p, ok := prefix(v)
 		return key{d, '/', p.Bits(), p.String()}, ok
 	}
-	if d.Kind != alternative.Path {
+	if d.Kind != dnf.Path {
 		v = strings.ToLower(v)
 	}
 	form, wild := byte('='), strings.IndexAny(v, "*{")
@@ -49,12 +49,12 @@ func keyOf(d alternative.Dimension, v string) (key, bool) {
 	return key{d, form, len(v), v}, true
 }
 
-func isAddress(d alternative.Dimension) bool {
-	return d.Kind == alternative.SourceIP || d.Kind == alternative.RemoteIP || d.Kind == alternative.DestinationIP
+func isAddress(d dnf.Dimension) bool {
+	return d.Kind == dnf.SourceIP || d.Kind == dnf.RemoteIP || d.Kind == dnf.DestinationIP
 }
 
 // over calls f with each key that a value may have which covers v.
-func (k *keys) over(d alternative.Dimension, v string, f func(key)) {
+func (k *keys) over(d dnf.Dimension, v string, f func(key)) {
 	own, ok := keyOf(d, v)
 	if !ok {
 		return

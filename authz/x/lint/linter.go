@@ -10,9 +10,9 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/way"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
 // linter is one run of Check.
@@ -32,7 +32,7 @@ type linter struct {
 	offers    []offered
 	enforced  func(*istio.Policy) istio.Enforcement // asked by mesh
 	asked     *policy                               // the last one whose tests were asked for
-	asks      []alternative.Test
+	asks      []dnf.Test
 	trying    bool // a fix, so that none is offered
 	several   bool // Options.Several
 }
@@ -42,7 +42,7 @@ type policy struct {
 	*manifest.Policy
 	place        int // in the input
 	refs         []istio.Object
-	alternatives []alternative.Alternative
+	alternatives []dnf.Alternative
 	disabled     []string
 	failed       bool // an error was reported
 	dryRun       bool
@@ -60,14 +60,14 @@ func newLinter(set *manifest.Set, o Options) *linter {
 	if mode, err := manifest.Normalization(set.PathNormalization()); err == nil {
 		l.paths = mode
 	}
-	byPolicy := map[int][]alternative.Alternative{}
-	for _, a := range alternative.Of(set.IstioPolicies()) {
+	byPolicy := map[int][]dnf.Alternative{}
+	for _, a := range dnf.Of(set.IstioPolicies()) {
 		byPolicy[a.Policy] = append(byPolicy[a.Policy], a)
 	}
 	for i := range set.Policies {
 		p := &policy{Policy: &set.Policies[i], place: i, refs: manifest.Refs(&set.Policies[i].Policy), alternatives: byPolicy[i]}
 		p.dryRun, _ = strconv.ParseBool(p.Annotations[istio.DryRun]) // anything else is reported
-		p.kind, p.at = kindOf(p), way.Holds(set, p.Namespace, p.Spec)
+		p.kind, p.at = kindOf(p), proxypath.Holds(set, p.Namespace, p.Spec)
 		for name := range strings.SplitSeq(p.Annotations[DisableAnnotation], ",") {
 			if name = strings.TrimSpace(name); name != "" {
 				p.disabled = append(p.disabled, name)
@@ -148,27 +148,27 @@ func (p *policy) consequence() string {
 }
 
 // tests are those of all rules of a policy, each once. They are kept for the next question, which is mostly about the same policy.
-func (l *linter) tests(p *policy) []alternative.Test {
+func (l *linter) tests(p *policy) []dnf.Test {
 	if l.asked == p {
 		return l.asks
 	}
-	var out []alternative.Test
+	var out []dnf.Test
 	for i, r := range p.Spec.GetRules() {
 		at := fmt.Sprintf("spec.rules[%d]", i)
 		for j, from := range r.GetFrom() {
-			out = append(out, alternative.SourceTests(fmt.Sprintf("%s.from[%d].source", at, j), from.GetSource())...)
+			out = append(out, dnf.SourceTests(fmt.Sprintf("%s.from[%d].source", at, j), from.GetSource())...)
 		}
 		for j, to := range r.GetTo() {
-			out = append(out, alternative.OperationTests(fmt.Sprintf("%s.to[%d].operation", at, j), to.GetOperation())...)
+			out = append(out, dnf.OperationTests(fmt.Sprintf("%s.to[%d].operation", at, j), to.GetOperation())...)
 		}
-		out = append(out, alternative.ConditionTests(at, r.GetWhen())...)
+		out = append(out, dnf.ConditionTests(at, r.GetWhen())...)
 	}
 	l.asked, l.asks = p, out
 	return out
 }
 
 // each calls f for every value of a test with its field.
-func each(t alternative.Test, f func(value, field string, not bool)) {
+func each(t dnf.Test, f func(value, field string, not bool)) {
 	for i, v := range t.Values {
 		f(v, fmt.Sprintf("%s[%d]", t.Field, i), false)
 	}

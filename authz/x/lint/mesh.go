@@ -12,7 +12,7 @@ import (
 	typev1beta1 "istio.io/api/type/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
@@ -163,7 +163,7 @@ func (l *linter) guardsWaypoint(p *policy) bool {
 		}
 	}
 	for i := range p.alternatives {
-		if !slices.ContainsFunc(p.alternatives[i].Tests, func(t alternative.Test) bool {
+		if !slices.ContainsFunc(p.alternatives[i].Tests, func(t dnf.Test) bool {
 			return form(&t) == "principals" && len(t.Values) > 0 && all(t.Values, func(v string) bool {
 				i := strings.Index(v, "/ns/")
 				return i >= 0 && l.accounts[v[i:]]
@@ -295,7 +295,7 @@ func (l *linter) portsOf(p *policy, s *istio.Service) {
 		there = append(there, strconv.Itoa(int(port.Number)))
 	}
 	for _, t := range l.tests(p) {
-		if t.Dimension.Kind != alternative.Port {
+		if t.Dimension.Kind != dnf.Port {
 			continue
 		}
 		each(t, func(v, field string, not bool) {
@@ -342,7 +342,7 @@ func selected(labels, selector map[string]string) map[string]string {
 func (l *linter) httpOnTCP(p *policy, s *istio.Service) {
 	for i := range p.alternatives {
 		a := &p.alternatives[i]
-		http := slices.IndexFunc(a.Tests, func(t alternative.Test) bool { return t.HTTP })
+		http := slices.IndexFunc(a.Tests, func(t dnf.Test) bool { return t.HTTP })
 		if http < 0 {
 			continue
 		}
@@ -377,9 +377,9 @@ func (l *linter) httpOnTCP(p *policy, s *istio.Service) {
 }
 
 // forPort reports whether an alternative can match on a port.
-func forPort(a *alternative.Alternative, port string) bool {
+func forPort(a *dnf.Alternative, port string) bool {
 	for _, t := range a.Tests {
-		if t.Dimension.Kind == alternative.Port && (len(t.Values) > 0 && !slices.Contains(t.Values, port) || slices.Contains(t.Not, port)) {
+		if t.Dimension.Kind == dnf.Port && (len(t.Values) > 0 && !slices.Contains(t.Values, port) || slices.Contains(t.Not, port)) {
 			return false
 		}
 	}
@@ -398,7 +398,7 @@ func (l *linter) addresses(p *policy) {
 			field = t.NotField
 		}
 		switch t.Dimension.Kind {
-		case alternative.SourceIP:
+		case dnf.SourceIP:
 			if said {
 				continue
 			}
@@ -414,8 +414,8 @@ func (l *linter) addresses(p *policy) {
 				"%s; gowaypoint uses the client pod's IP", t.Name, what),
 				"match on identity (principals, namespaces or serviceAccounts); to match on IP addresses, use a "+
 					"policy with a selector, which ztunnel enforces")
-		case alternative.RemoteIP:
-			if source := field[:strings.LastIndexByte(field, '.')+1]; slices.ContainsFunc(l.tests(p), func(o alternative.Test) bool {
+		case dnf.RemoteIP:
+			if source := field[:strings.LastIndexByte(field, '.')+1]; slices.ContainsFunc(l.tests(p), func(o dnf.Test) bool {
 				return len(o.Values) > 0 && (o.Field == source+"principals" || o.Field == source+"serviceAccounts")
 			}) {
 				continue // it is believed of these clients alone
@@ -463,7 +463,7 @@ func (l *linter) custom(p *policy) {
 		}
 	}
 	for _, t := range l.tests(p) {
-		if k := t.Dimension.Kind; k == alternative.Source || k == alternative.Token || k == alternative.Claim {
+		if k := t.Dimension.Kind; k == dnf.Source || k == dnf.Token || k == dnf.Claim {
 			field := t.Field
 			if len(t.Values) == 0 {
 				field = t.NotField

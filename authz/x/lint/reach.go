@@ -10,7 +10,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
@@ -26,7 +26,7 @@ func (l *linter) reach() {
 	for i, p := range l.policies {
 		for rule := range p.Spec.GetRules() {
 			mine := p.of(rule)
-			if slices.ContainsFunc(mine, func(a *alternative.Alternative) bool { why, _ := pr.contradiction(a); return why != "" }) {
+			if slices.ContainsFunc(mine, func(a *dnf.Alternative) bool { why, _ := pr.contradiction(a); return why != "" }) {
 				continue
 			}
 			switch at := (place{p, rule}); {
@@ -48,8 +48,8 @@ func (l *linter) reach() {
 }
 
 // of are the alternatives of one rule.
-func (p *policy) of(rule int) []*alternative.Alternative {
-	var out []*alternative.Alternative
+func (p *policy) of(rule int) []*dnf.Alternative {
+	var out []*dnf.Alternative
 	for i := range p.alternatives {
 		if p.alternatives[i].Rule == rule {
 			out = append(out, &p.alternatives[i])
@@ -60,7 +60,7 @@ func (p *policy) of(rule int) []*alternative.Alternative {
 
 // shadowed reports a rule of which each alternative is covered by one of another rule. Of two rules that cover each other the
 // later one is reported.
-func (l *linter) shadowed(pr prover, index, rule int, mine []*alternative.Alternative) bool {
+func (l *linter) shadowed(pr prover, index, rule int, mine []*dnf.Alternative) bool {
 	p := l.policies[index]
 	by, apart, others, opened := "", false, false, false
 	for _, a := range mine {
@@ -112,7 +112,7 @@ func (l *linter) apart(p, o *policy) bool {
 }
 
 // deniedBefore reports an ALLOW rule of which a DENY covers every alternative.
-func (l *linter) deniedBefore(pr prover, p *policy, rule int, mine []*alternative.Alternative) bool {
+func (l *linter) deniedBefore(pr prover, p *policy, rule int, mine []*dnf.Alternative) bool {
 	if !p.allows() {
 		return false
 	}
@@ -157,7 +157,7 @@ type company struct {
 }
 
 // covering are the alternatives of a kind that apply wherever p does and may cover one of it, in the order of the input.
-func (l *linter) covering(p *policy, kind string, a *alternative.Alternative) []coverer {
+func (l *linter) covering(p *policy, kind string, a *dnf.Alternative) []coverer {
 	var out []coverer
 	for _, peers := range l.over(p, kind) {
 		if peers.coverers == nil {
@@ -174,7 +174,7 @@ func (l *linter) covering(p *policy, kind string, a *alternative.Alternative) []
 }
 
 type matcherOf struct {
-	alternative.Matcher
+	dnf.Matcher
 	policy *policy
 	rule   int
 }
@@ -231,7 +231,7 @@ func (c *company) difference(p *policy, rule int, gone func(*policy, int) bool) 
 
 // apartFromAll proves for one alternative of a rule that no other rule matches any of its requests.
 func (pr prover) apartFromAll(p *policy, rule int, members []*policy, gone func(*policy, int) bool) bool {
-	return slices.ContainsFunc(p.of(rule), func(a *alternative.Alternative) bool {
+	return slices.ContainsFunc(p.of(rule), func(a *dnf.Alternative) bool {
 		for _, o := range members {
 			for i := range o.alternatives {
 				b := &o.alternatives[i]
@@ -245,16 +245,16 @@ func (pr prover) apartFromAll(p *policy, rule int, members []*policy, gone func(
 }
 
 // separate proves that no request matches both: by one attribute, of which they want different values.
-func (pr prover) separate(a, b *alternative.Alternative) bool {
+func (pr prover) separate(a, b *dnf.Alternative) bool {
 	for i := range a.Tests {
 		t := &a.Tests[i]
 		if !single(t.Dimension) || len(t.Values) == 0 {
 			continue
 		}
-		if pr.anyOf(b, t.Dimension, func(o *alternative.Test) bool {
+		if pr.anyOf(b, t.Dimension, func(o *dnf.Test) bool {
 			return len(o.Values) > 0 && all(t.Values, func(v string) bool {
 				return all(o.Values, func(w string) bool {
-					if t.Dimension.Kind == alternative.Source {
+					if t.Dimension.Kind == dnf.Source {
 						mine, _, ok := clientIn(a, t, v)
 						theirs, _, known := clientIn(b, o, w)
 						if ok && known && !strings.ContainsAny(mine+theirs, "*{") && mine != theirs {
@@ -323,7 +323,7 @@ func (l *linter) company(members []*policy, limit int) *company {
 			c.requests = append(c.requests, r)
 		}
 	}
-	for _, a := range alternative.Of(same) {
+	for _, a := range dnf.Of(same) {
 		m, err := a.Matcher(l.target())
 		if err != nil {
 			return nil

@@ -8,7 +8,7 @@ import (
 
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
 // structure looks at how the rules of each policy are put together.
@@ -51,8 +51,8 @@ func (p *policy) saysDeny() bool {
 	has := func(some string) bool {
 		return slices.ContainsFunc(words, func(word string) bool { return slices.Contains(strings.Fields(some), word) })
 	}
-	negative := slices.ContainsFunc(p.alternatives, func(a alternative.Alternative) bool {
-		return slices.ContainsFunc(a.Tests, func(t alternative.Test) bool { return len(t.Not) > 0 })
+	negative := slices.ContainsFunc(p.alternatives, func(a dnf.Alternative) bool {
+		return slices.ContainsFunc(a.Tests, func(t dnf.Test) bool { return len(t.Not) > 0 })
 	})
 	everything := slices.ContainsFunc(p.Spec.GetRules(), func(r *securityv1beta1.Rule) bool { return parts(r) == "" })
 	return has("deny block forbid reject") && (negative || everything ||
@@ -152,10 +152,10 @@ func (l *linter) onlyExceptions(p *policy, i int) {
 		return
 	}
 	for _, a := range p.alternatives {
-		if a.Rule != i || len(a.Tests) == 0 || slices.ContainsFunc(a.Tests, func(t alternative.Test) bool { return len(t.Values) > 0 || slices.Equal(t.Not, []string{"*"}) }) {
+		if a.Rule != i || len(a.Tests) == 0 || slices.ContainsFunc(a.Tests, func(t dnf.Test) bool { return len(t.Values) > 0 || slices.Equal(t.Not, []string{"*"}) }) {
 			continue // that a request has no token, or no such header, is something that is said of it
 		}
-		if !slices.ContainsFunc(a.Tests, func(t alternative.Test) bool { return !p.takesUp(&t) }) {
+		if !slices.ContainsFunc(a.Tests, func(t dnf.Test) bool { return !p.takesUp(&t) }) {
 			continue
 		}
 		var names []string
@@ -174,10 +174,10 @@ func (l *linter) onlyExceptions(p *policy, i int) {
 }
 
 // takesUp tells whether other rules say who may have what a test excepts. Then its author has thought of both sides.
-func (p *policy) takesUp(t *alternative.Test) bool {
+func (p *policy) takesUp(t *dnf.Test) bool {
 	return all(t.Not, func(v string) bool {
-		return slices.ContainsFunc(p.alternatives, func(a alternative.Alternative) bool {
-			return slices.ContainsFunc(a.Tests, func(o alternative.Test) bool { return o.Dimension == t.Dimension && slices.Contains(o.Values, v) })
+		return slices.ContainsFunc(p.alternatives, func(a dnf.Alternative) bool {
+			return slices.ContainsFunc(a.Tests, func(o dnf.Test) bool { return o.Dimension == t.Dimension && slices.Contains(o.Values, v) })
 		})
 	})
 }
@@ -195,7 +195,7 @@ func (l *linter) contradictions(p *policy) {
 }
 
 // contradiction says why nothing can match.
-func (pr prover) contradiction(a *alternative.Alternative) (why, field string) {
+func (pr prover) contradiction(a *dnf.Alternative) (why, field string) {
 	for i := range a.Tests {
 		t := &a.Tests[i]
 		if len(t.Values) == 0 {
@@ -222,12 +222,12 @@ func (pr prover) contradiction(a *alternative.Alternative) (why, field string) {
 	return "", ""
 }
 
-func notName(t *alternative.Test) string {
+func notName(t *dnf.Test) string {
 	return t.NotField[strings.LastIndexByte(t.NotField, '.')+1:]
 }
 
 // excluded reports whether the one identity v is excluded by n of another form: a principal by its namespace.
-func (pr prover) excluded(t, o *alternative.Test, a *alternative.Alternative, n, v string) bool {
+func (pr prover) excluded(t, o *dnf.Test, a *dnf.Alternative, n, v string) bool {
 	r := pr.concrete(t, v)
 	if r == nil {
 		return false
@@ -238,14 +238,14 @@ func (pr prover) excluded(t, o *alternative.Test, a *alternative.Alternative, n,
 }
 
 // apart reports whether no value passes both tests.
-func (pr prover) apart(t, o *alternative.Test, a *alternative.Alternative) bool {
+func (pr prover) apart(t, o *dnf.Test, a *dnf.Alternative) bool {
 	return all(t.Values, func(v string) bool {
 		return all(o.Values, func(w string) bool {
 			if r := pr.concrete(t, v); r != nil {
-				return pr.matches(alternative.Test{Name: o.Name, Dimension: o.Dimension, Values: []string{w}}, a, r) == 0
+				return pr.matches(dnf.Test{Name: o.Name, Dimension: o.Dimension, Values: []string{w}}, a, r) == 0
 			}
 			if r := pr.concrete(o, w); r != nil {
-				return pr.matches(alternative.Test{Name: t.Name, Dimension: t.Dimension, Values: []string{v}}, a, r) == 0
+				return pr.matches(dnf.Test{Name: t.Name, Dimension: t.Dimension, Values: []string{v}}, a, r) == 0
 			}
 			return sameForm(t, o, a, a) && pr.disjoint(t, v, o, w, a.Object().Namespace)
 		})
@@ -253,7 +253,7 @@ func (pr prover) apart(t, o *alternative.Test, a *alternative.Alternative) bool 
 }
 
 // duplicates looks for values that others of their list cover.
-func (l *linter) duplicates(p *policy, d alternative.Dimension, values []string, field string) {
+func (l *linter) duplicates(p *policy, d dnf.Dimension, values []string, field string) {
 	if len(values) < 2 {
 		return
 	}

@@ -8,9 +8,9 @@ import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/way"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
 // tokens looks at policies and RequestAuthentications beside each other.
@@ -114,8 +114,8 @@ func (l *linter) refused(ra *manifest.RequestAuthentication) bool {
 }
 
 // ofToken tells whether a test asks for something that only a token has.
-func ofToken(t alternative.Test) bool {
-	return t.Dimension.Kind == alternative.Token || t.Dimension.Kind == alternative.Claim
+func ofToken(t dnf.Test) bool {
+	return t.Dimension.Kind == dnf.Token || t.Dimension.Kind == dnf.Claim
 }
 
 // authenticated are the policies about tokens for which some RequestAuthentication reads them, and the RequestAuthentications whose tokens a policy asks for.
@@ -158,7 +158,7 @@ func (l *linter) authenticated() (policies map[*policy]bool, demanded map[*manif
 			case l.set.Unnamed("RequestAuthentication", ra.Name):
 				theirs = mine
 			}
-			if way.Meet(l.set, mine, p.Spec, theirs, ra.Spec) {
+			if proxypath.Meet(l.set, mine, p.Spec, theirs, ra.Spec) {
 				meet(p, ra)
 			}
 		}

@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
 // values looks at each value alone.
@@ -31,7 +31,7 @@ func (l *linter) values() {
 	}
 }
 
-func (l *linter) value(t alternative.Test, x at) {
+func (l *linter) value(t dnf.Test, x at) {
 	if x.v == "" {
 		return // refused as invalid
 	}
@@ -46,15 +46,15 @@ func (l *linter) value(t alternative.Test, x at) {
 		l.requestPrincipal(x)
 	}
 	switch t.Dimension.Kind {
-	case alternative.Method:
+	case dnf.Method:
 		l.method(x)
-	case alternative.Path:
+	case dnf.Path:
 		l.path(x)
-	case alternative.Host:
+	case dnf.Host:
 		l.host(x)
-	case alternative.Port:
+	case dnf.Port:
 		l.port(x)
-	case alternative.Head, alternative.Claim, alternative.ServerName:
+	case dnf.Head, dnf.Claim, dnf.ServerName:
 		l.middle(x)
 	}
 }
@@ -325,8 +325,8 @@ func (l *linter) port(x at) {
 }
 
 // ranges looks at a list of addresses.
-func (l *linter) ranges(p *policy, d alternative.Dimension, values []string, field string) {
-	if d.Kind != alternative.SourceIP && d.Kind != alternative.RemoteIP && d.Kind != alternative.DestinationIP {
+func (l *linter) ranges(p *policy, d dnf.Dimension, values []string, field string) {
+	if d.Kind != dnf.SourceIP && d.Kind != dnf.RemoteIP && d.Kind != dnf.DestinationIP {
 		return
 	}
 	all4, all6 := -1, -1

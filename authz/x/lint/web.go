@@ -9,7 +9,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
@@ -139,14 +139,14 @@ func (l *linter) host(x at) {
 }
 
 // lists looks at a test as a whole.
-func (l *linter) lists(p *policy, t alternative.Test) {
+func (l *linter) lists(p *policy, t dnf.Test) {
 	switch t.Dimension.Kind {
-	case alternative.Host:
+	case dnf.Host:
 		l.hostPorts(p, t.Values, t.Field, false)
 		l.hostPorts(p, t.Not, t.NotField, true)
-	case alternative.Path:
+	case dnf.Path:
 		l.bypass(p, t)
-	case alternative.Head:
+	case dnf.Head:
 		if p.denies() && len(t.Values) > 0 {
 			l.report(p, "header-bypass", t.Field, fmt.Sprintf("the client controls the header %s and can bypass the "+
 				"rule by omitting the header or by sending several values, such as %q",
@@ -238,7 +238,7 @@ func spellings(p string) []spelling {
 }
 
 // bypass reports the spellings that pass by a DENY of paths, or by an exception that an ALLOW makes.
-func (l *linter) bypass(p *policy, t alternative.Test) {
+func (l *linter) bypass(p *policy, t dnf.Test) {
 	list, field := t.Values, t.Field
 	if p.allows() {
 		list, field = t.Not, t.NotField
@@ -250,7 +250,7 @@ func (l *linter) bypass(p *policy, t alternative.Test) {
 	if !p.allows() {
 		t.Not = nil
 	}
-	matcher, err := alternative.Compile([]alternative.Test{t}, p.Namespace, l.target())
+	matcher, err := dnf.Compile([]dnf.Test{t}, p.Namespace, l.target())
 	if err != nil {
 		return // reported as invalid
 	}
@@ -302,7 +302,7 @@ func (l *linter) bypass(p *policy, t alternative.Test) {
 
 // open tells whether some rule of an ALLOW policy lets everybody send a request.
 func (l *linter) open(p *policy, r *authz.Request) bool {
-	return slices.ContainsFunc(p.alternatives, func(a alternative.Alternative) bool {
+	return slices.ContainsFunc(p.alternatives, func(a dnf.Alternative) bool {
 		m, err := a.Matcher(l.target())
 		return err == nil && m.Match(r)
 	})
@@ -320,7 +320,7 @@ func request(path string, mode pathnorm.Options) (*authz.Request, error) {
 // token of RFC 9110, section 5.6.2.
 var token = regexp.MustCompile("^[!#$%&'*+.^_`|~0-9A-Za-z-]+$")
 
-func (l *linter) headerName(p *policy, t alternative.Test) {
+func (l *linter) headerName(p *policy, t dnf.Test) {
 	named, ok := strings.CutPrefix(t.Name, "request.headers[")
 	if !ok {
 		return

@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
 // opensMesh returns the index of a rule with which the policy allows every
@@ -30,11 +30,11 @@ func (l *linter) opensMesh(p *policy) int {
 }
 
 // restricts reports whether some HTTP request fails a test.
-func restricts(t alternative.Test) bool {
-	always := t.Dimension.Kind == alternative.Method || t.Dimension.Kind == alternative.Host ||
-		t.Dimension.Kind == alternative.Path
+func restricts(t dnf.Test) bool {
+	always := t.Dimension.Kind == dnf.Method || t.Dimension.Kind == dnf.Host ||
+		t.Dimension.Kind == dnf.Path
 	return !always || len(t.Not) > 0 ||
-		!slices.Contains(t.Values, "*") && (t.Dimension.Kind != alternative.Path || !slices.Contains(t.Values, "/*"))
+		!slices.Contains(t.Values, "*") && (t.Dimension.Kind != dnf.Path || !slices.Contains(t.Values, "/*"))
 }
 
 // meshWideAllowAll reports a policy that makes other ALLOW policies useless.
@@ -63,7 +63,7 @@ func (l *linter) selectorDenyOnTCP(p *policy) {
 	var ports map[string][]string
 	for i := range p.alternatives {
 		a := &p.alternatives[i]
-		http := slices.IndexFunc(a.Tests, func(t alternative.Test) bool { return t.HTTP })
+		http := slices.IndexFunc(a.Tests, func(t dnf.Test) bool { return t.HTTP })
 		if http < 0 {
 			continue
 		}
@@ -80,7 +80,7 @@ func (l *linter) selectorDenyOnTCP(p *policy) {
 			if len(t.Values) == 0 {
 				field = t.NotField
 			}
-			if slices.ContainsFunc(a.Tests, func(t alternative.Test) bool { return !t.HTTP && t.Dimension.Kind != alternative.Port }) {
+			if slices.ContainsFunc(a.Tests, func(t dnf.Test) bool { return !t.HTTP && t.Dimension.Kind != dnf.Port }) {
 				effect = "denies every connection that matches its other conditions"
 			}
 			l.report(p, "l7-on-tcp-port", field, fmt.Sprintf("port %s of the pods of %s is not an HTTP port, so %s "+

@@ -8,7 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
-	"github.com/gowaypoint/gowaypoint/authz/x/way"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
 // A state is a point in the migration.
@@ -87,7 +87,7 @@ func (p *Plan) Compare() ([]Difference, error) {
 	if err != nil {
 		return nil, err
 	}
-	clients := way.Clients(after) // They bypass the waypoint.
+	clients := proxypath.Clients(after) // They bypass the waypoint.
 	var differences []Difference
 	for _, target := range p.targets() {
 		for _, tcp := range []bool{false, true} {
@@ -104,7 +104,7 @@ func (p *Plan) Compare() ([]Difference, error) {
 				options.Defaults.Port = options.Ports[0]
 			}
 			name := manifest.ObjectName(target)
-			question := way.Options{Choice: manifest.Choice{For: name, TCP: tcp}, Exact: true}
+			question := proxypath.Options{Choice: manifest.Choice{For: name, TCP: tcp}, Exact: true}
 			report, err := policydiff.Compare(policydiff.Side{Set: p.before, Paths: paths, Options: question},
 				policydiff.Side{Set: after, Paths: paths, Options: question}, options)
 			if err != nil {
@@ -136,7 +136,7 @@ func (p *Plan) targets() (targets []istio.Object) {
 	for _, w := range p.before.Workloads(p.Namespace) {
 		add(istio.Object{Kind: "Workload", Namespace: w.Namespace, Name: w.Name})
 	}
-	for _, o := range way.Targets(p.before) {
+	for _, o := range proxypath.Targets(p.before) {
 		if g := p.before.Gateway(o.Namespace, o.Name); o.Kind != "Gateway" || g != nil && !g.IsWaypoint() {
 			add(o)
 		}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
-	"github.com/gowaypoint/gowaypoint/authz/x/way"
 )
 
 func pick(r *rand.Rand, choices ...string) string { return choices[r.IntN(len(choices))] }
@@ -92,9 +92,9 @@ func randomRequest(r *rand.Rand) (target string, q query.Query) {
 	return target, q
 }
 
-func decide(t *testing.T, j *way.Judge, target string, q query.Query) way.Decision {
+func decide(t *testing.T, j *proxypath.Judge, target string, q query.Query) proxypath.Decision {
 	t.Helper()
-	answer, err := j.Ask(way.Options{Choice: manifest.Choice{For: target}, Exact: true}, &q)
+	answer, err := j.Ask(proxypath.Options{Choice: manifest.Choice{For: target}, Exact: true}, &q)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -109,7 +109,7 @@ func decide(t *testing.T, j *way.Judge, target string, q query.Query) way.Decisi
 //     mesh-wide DENY policy, which cannot be replaced, also sees the waypoint;
 //   - no step of the migration allows a request that the sidecars denied.
 func TestRandomMeshes(t *testing.T) {
-	words := map[way.Decision]string{way.Allow: policydiff.Allowed, way.Deny: policydiff.Denied, way.Depends: policydiff.Depends}
+	words := map[proxypath.Decision]string{proxypath.Allow: policydiff.Allowed, proxypath.Deny: policydiff.Denied, proxypath.Depends: policydiff.Depends}
 	changed, unchanged := 0, 0
 	for seed := range uint64(100) {
 		r := rand.New(rand.NewPCG(seed, 44))
@@ -132,13 +132,13 @@ func TestRandomMeshes(t *testing.T) {
 		}
 		all := len(plan.Files)
 		states = append(states, state{all, true, false, false}, state{all, true, true, false}, state{all, true, true, true})
-		var judges []*way.Judge
+		var judges []*proxypath.Judge
 		for _, s := range states {
 			set, err := plan.at(s)
 			if err != nil {
 				t.Fatal(err)
 			}
-			judges = append(judges, &way.Judge{Set: set})
+			judges = append(judges, &proxypath.Judge{Set: set})
 		}
 		meshWideDeny := slices.ContainsFunc(set.Policies, func(p manifest.Policy) bool {
 			return p.Namespace == "istio-system" && p.Spec.GetAction().String() == "DENY"
@@ -150,7 +150,7 @@ func TestRandomMeshes(t *testing.T) {
 				t.Fatalf("seed %d, %s, %v: %s (%s before, %s after)\n%s", seed, target, &q, problem, before, after, text)
 			}
 			for i, j := range judges {
-				if before == way.Deny && decide(t, j, target, q) != way.Deny {
+				if before == proxypath.Deny && decide(t, j, target, q) != proxypath.Deny {
 					fail(fmt.Sprintf("it is not denied in state %+v", states[i]))
 				}
 			}

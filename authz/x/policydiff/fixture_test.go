@@ -9,7 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
-	"github.com/gowaypoint/gowaypoint/authz/x/way"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
 // Each fixture begins with prose. Sections `before` and `after` are the two inputs, for Service/shop/cart; `report` is the
@@ -46,5 +46,5 @@ func side(t *testing.T, text string) policydiff.Side {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return policydiff.Side{Set: set, Options: way.Options{Choice: manifest.Choice{For: "Service/shop/cart"}}, Paths: pathnorm.Base}
+	return policydiff.Side{Set: set, Options: proxypath.Options{Choice: manifest.Choice{For: "Service/shop/cart"}}, Paths: pathnorm.Base}
 }

@@ -7,24 +7,24 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtsim"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
-	"github.com/gowaypoint/gowaypoint/authz/x/token"
-	"github.com/gowaypoint/gowaypoint/authz/x/way"
 )
 
 // judge decides for one side.
 type judge struct {
-	way.Judge
-	options  way.Options
-	plan     *way.Plan
+	proxypath.Judge
+	options  proxypath.Options
+	plan     *proxypath.Plan
 	policies []istio.Policy // that some proxy on the way decides by
 	issuers  []string       // of tokens that are known there
 	err      error          // the first, which ends everything
 }
 
 func newJudge(s Side) (*judge, error) {
-	j := &judge{Judge: way.Judge{Set: s.Set, Paths: s.Paths}, options: s.Options}
+	j := &judge{Judge: proxypath.Judge{Set: s.Set, Paths: s.Paths}, options: s.Options}
 	var err error
 	if j.plan, err = j.Plan(s.Options); err != nil {
 		return nil, err
@@ -36,7 +36,7 @@ func newJudge(s Side) (*judge, error) {
 				places = append(places, i)
 			}
 		}
-		for _, r := range token.RulesFor(s.Set, &p.Target) {
+		for _, r := range jwtsim.RulesFor(s.Set, &p.Target) {
 			if !slices.Contains(j.issuers, r.Issuer) {
 				j.issuers = append(j.issuers, r.Issuer)
 			}
@@ -49,8 +49,8 @@ func newJudge(s Side) (*judge, error) {
 	return j, nil
 }
 
-func (j *judge) proxies() []*way.Proxy {
-	var out []*way.Proxy
+func (j *judge) proxies() []*proxypath.Proxy {
+	var out []*proxypath.Proxy
 	for i := range j.plan.Ways {
 		for k := range j.plan.Ways[i].Proxies {
 			out = append(out, &j.plan.Ways[i].Proxies[k])
@@ -88,7 +88,7 @@ func (j *judge) routes() string {
 	return strings.Join(all, "")
 }
 
-func (j *judge) keyOf(plan *way.Plan) string {
+func (j *judge) keyOf(plan *proxypath.Plan) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%v %v %v %v %v", plan.Strict, j.Paths, plan.TCP, plan.Port, j.issuers)
 	for _, w := range plan.Ways {
@@ -105,7 +105,7 @@ func (j *judge) keyOf(plan *way.Plan) string {
 			}
 			slices.Sort(names) // their order in the input says nothing
 			fmt.Fprint(&b, names)
-			for _, r := range token.RulesFor(j.Set, &p.Target) {
+			for _, r := range jwtsim.RulesFor(j.Set, &p.Target) {
 				fmt.Fprintf(&b, " %s %v %v", r.Issuer, r.Required, r.Audiences)
 			}
 		}
@@ -139,7 +139,7 @@ func (j *judge) target() istio.Target {
 // swap is the judge with the other side's form of a policy in place of its own.
 func (j *judge) swap(e *Edit, other *manifest.Set) *judge {
 	out := *j
-	out.Judge = way.Judge{Set: j.Set, Paths: j.Paths, Change: func(_ *way.Proxy, policies []istio.Policy) []istio.Policy {
+	out.Judge = proxypath.Judge{Set: j.Set, Paths: j.Paths, Change: func(_ *proxypath.Proxy, policies []istio.Policy) []istio.Policy {
 		policies = slices.DeleteFunc(slices.Clone(policies), func(p istio.Policy) bool { return p.Namespace == e.Namespace && p.Name == e.Name })
 		if p := other.Policy(e.Namespace, e.Name); p != nil {
 			policies = append(policies, p.Policy)
@@ -156,8 +156,8 @@ func (j *judge) decide(q *query.Query) Verdict {
 		return Verdict{}
 	}
 	decision, said := answer.Decision()
-	out := Verdict{Word: map[way.Decision]string{way.Allow: Allowed, way.Deny: Denied, way.Ask: Asked, way.Depends: Depends}[decision]}
-	if decision == way.Depends {
+	out := Verdict{Word: map[proxypath.Decision]string{proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.Ask: Asked, proxypath.Depends: Depends}[decision]}
+	if decision == proxypath.Depends {
 		out.By = answer.Why()
 		return out
 	}
@@ -170,7 +170,7 @@ func (j *judge) decide(q *query.Query) Verdict {
 		return out
 	}
 	switch v := said.Verdict; {
-	case decision == way.Ask:
+	case decision == proxypath.Ask:
 		out.By, out.Source = fmt.Sprintf("%s, delegated to provider %s", name(v.Custom.Source, v.Custom.Policy), v.Custom.Source.Provider), v.Custom.Source
 	case v.Policy != "":
 		out.By, out.Source = name(v.Source, v.Policy), v.Source

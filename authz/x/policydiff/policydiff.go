@@ -23,8 +23,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
-	"github.com/gowaypoint/gowaypoint/authz/x/way"
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 )
 
@@ -32,7 +32,7 @@ import (
 type Side struct {
 	Set     *manifest.Set
 	Paths   pathnorm.Options // the mesh's normalisation
-	Options way.Options
+	Options proxypath.Options
 }
 
 // Options of Compare.

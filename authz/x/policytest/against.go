@@ -5,8 +5,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/way"
-	"github.com/gowaypoint/gowaypoint/authz/x/words"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
+	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 )
 
 // Against is the mesh that cases are tried against, as its files tell it.
@@ -26,7 +26,7 @@ func (a *Against) Run(cases []Case) (*Result, error) {
 	if _, err := istio.Compile(policies, istio.Target{Version: a.Choice.Version, RootNamespace: a.Set.RootNamespace()}); err != nil {
 		return nil, a.Set.Locate(err)
 	}
-	r := &runner{Against: a, judge: way.Judge{Set: a.Set, Paths: a.Paths}, cover: newCover(policies), asks: map[*way.Rules][]asked{}}
+	r := &runner{Against: a, judge: proxypath.Judge{Set: a.Set, Paths: a.Paths}, cover: newCover(policies), asks: map[*proxypath.Rules][]asked{}}
 	out := &Result{}
 	for _, c := range cases {
 		o, err := r.run(c)
@@ -44,5 +44,5 @@ func policyWords(r authz.Reason) authz.Reason {
 	if r.Attribute == "any" { // istiod makes of a policy without rules one that matches nothing
 		return authz.Reason{Attribute: "the number of rules", Wanted: "at least 1", Got: "0"}
 	}
-	return authz.Reason{Attribute: words.Attribute(r.Attribute), Wanted: words.Wanted(r.Attribute, r.Wanted), Got: words.Got(r.Attribute, r.Got)}
+	return authz.Reason{Attribute: reasontext.Attribute(r.Attribute), Wanted: reasontext.Wanted(r.Attribute, r.Wanted), Got: reasontext.Got(r.Attribute, r.Got)}
 }

@@ -5,7 +5,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
 // Coverage is which parts of the policies the cases have hit. An alternative (a from with a to entry of a rule) is hit by a
@@ -40,7 +40,7 @@ func (c Coverage) Percent() float64 {
 
 // cover collects hits.
 type cover struct {
-	all     []alternative.Alternative
+	all     []dnf.Alternative
 	hit     []bool
 	applied []bool // by policy: some case is about a target of it, or hits it on the way
 	policy  []istio.Policy
@@ -48,7 +48,7 @@ type cover struct {
 }
 
 func newCover(policies []istio.Policy) cover {
-	all := alternative.Of(policies)
+	all := dnf.Of(policies)
 	of := make([][]int, len(policies))
 	for i := range all {
 		of[all[i].Policy] = append(of[all[i].Policy], i)
@@ -58,7 +58,7 @@ func newCover(policies []istio.Policy) cover {
 
 // asked is an alternative as requests for one target are put to it.
 type asked struct {
-	matcher alternative.Matcher
+	matcher dnf.Matcher
 	order   int // of its action in a chain
 	hit     *bool
 	applied *bool // of its policy
@@ -148,7 +148,7 @@ func refers(p *istio.Policy) bool {
 }
 
 // field is the narrowest field that an alternative has to itself.
-func field(a *alternative.Alternative) string {
+func field(a *dnf.Alternative) string {
 	f := fmt.Sprintf("spec.rules[%d]", a.Rule)
 	switch {
 	case a.To > 0 || a.From < 0 && a.To >= 0:

@@ -9,7 +9,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/way"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
 // Result is what came out of a run.
@@ -47,14 +47,14 @@ func (r *Result) Failed() int {
 // runner is one run of Against.Run.
 type runner struct {
 	*Against
-	judge way.Judge
+	judge proxypath.Judge
 	cover cover
-	asks  map[*way.Rules][]asked
+	asks  map[*proxypath.Rules][]asked
 }
 
 func (r *runner) run(c Case) (Outcome, error) {
 	o := Outcome{Case: c}
-	options := way.Options{Choice: r.Choice, Pods: r.Pods}
+	options := proxypath.Options{Choice: r.Choice, Pods: r.Pods}
 	if c.For != "" {
 		options.For = c.For
 	}
@@ -71,7 +71,7 @@ func (r *runner) run(c Case) (Outcome, error) {
 		return o, err
 	}
 	decision, said := answer.Decision()
-	if decision == way.Depends {
+	if decision == proxypath.Depends {
 		o.Err = fmt.Errorf("cannot determine which proxies enforce the policies: %s. Add the Namespace, the Service "+
 			"and its pods to the input, or use --pods ambient or --pods sidecar", answer.Why())
 		if answer.ByPod {
@@ -79,7 +79,7 @@ func (r *runner) run(c Case) (Outcome, error) {
 		}
 		return o, nil
 	}
-	o.Got = map[way.Decision]Verdict{way.Allow: Allowed, way.Deny: Denied, way.Ask: Asked}[decision]
+	o.Got = map[proxypath.Decision]Verdict{proxypath.Allow: Allowed, proxypath.Deny: Denied, proxypath.Ask: Asked}[decision]
 	if said == nil {
 		o.By, o.Passed = "none: no policy applies", o.Got == c.Expect.Verdict && (c.Expect.By == "" || c.Expect.By == "none")
 		return o, nil
@@ -105,7 +105,7 @@ func (r *runner) run(c Case) (Outcome, error) {
 }
 
 // covered marks what the request hits, at each proxy that it reaches.
-func (r *runner) covered(a *way.Answer) error {
+func (r *runner) covered(a *proxypath.Answer) error {
 	for _, said := range a.Said {
 		for i := range said {
 			s := &said[i]

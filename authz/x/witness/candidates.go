@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
 // Values that no policy is likely to name.
@@ -18,8 +18,8 @@ const (
 
 // candidates are the values of a dimension that the constants of some tests suggest, the plainest first. The tests may be of
 // several dimensions; those of others are passed over.
-func candidates(d alternative.Dimension, tests []alternative.Test, trustDomain string, issuers []string) []value {
-	var own []alternative.Test
+func candidates(d dnf.Dimension, tests []dnf.Test, trustDomain string, issuers []string) []value {
+	var own []dnf.Test
 	for _, t := range tests {
 		if t.Dimension == d {
 			own = append(own, t)
@@ -27,24 +27,24 @@ func candidates(d alternative.Dimension, tests []alternative.Test, trustDomain s
 	}
 	var out []value
 	switch d.Kind {
-	case alternative.Source:
+	case dnf.Source:
 		out = sources(own, trustDomain)
-	case alternative.Method:
+	case dnf.Method:
 		out = append(texts("GET", "POST"), patterns(own, nil)...)
-	case alternative.Host:
+	case dnf.Host:
 		out = patterns(own, hostForms)
 		out = append(out, texts(elsewhere+".example")...)
-	case alternative.Path:
+	case dnf.Path:
 		out = patterns(own, pathForms)
 		out = append(out, texts("/", "/"+elsewhere)...)
 		out = slices.DeleteFunc(out, func(v value) bool { return !strings.HasPrefix(v.text, "/") }) // no client sends such
-	case alternative.Port:
+	case dnf.Port:
 		out = ports(own)
-	case alternative.SourceIP, alternative.RemoteIP, alternative.DestinationIP:
+	case dnf.SourceIP, dnf.RemoteIP, dnf.DestinationIP:
 		out = addresses(own)
-	case alternative.Token:
+	case dnf.Token:
 		out = tokens(own, issuers)
-	case alternative.Claim, alternative.Metadata:
+	case dnf.Claim, dnf.Metadata:
 		for _, v := range patterns(own, nil) {
 			if strings.HasPrefix(v.text, "[") && strings.HasSuffix(v.text, "]") { // of metadata: an element of a list
 				v.text = strings.Trim(v.text, "[]")
@@ -59,7 +59,7 @@ func candidates(d alternative.Dimension, tests []alternative.Test, trustDomain s
 }
 
 // constants of tests, the positive ones first.
-func constants(tests []alternative.Test) []string {
+func constants(tests []dnf.Test) []string {
 	var out []string
 	for _, t := range tests {
 		out = append(out, t.Values...)
@@ -72,7 +72,7 @@ func constants(tests []alternative.Test) []string {
 
 // patterns fills in the wildcards of constants and steps over their edges. The plain instances of all come before the forms
 // of any. forms adds what the kind of text allows.
-func patterns(tests []alternative.Test, forms func(string) []string) []value {
+func patterns(tests []dnf.Test, forms func(string) []string) []value {
 	all := constants(tests)
 	var plain, edges []string
 	for _, c := range all {
@@ -170,7 +170,7 @@ func pathForms(p string) []string {
 
 func hex(c byte) string { return strings.ToUpper(strconv.FormatUint(uint64(c), 16)) }
 
-func ports(tests []alternative.Test) []value {
+func ports(tests []dnf.Test) []value {
 	var out []value
 	for _, c := range constants(tests) {
 		n, err := strconv.Atoi(c)
@@ -188,7 +188,7 @@ func ports(tests []alternative.Test) []value {
 }
 
 // addresses are the first and the last of each range and their neighbours outside.
-func addresses(tests []alternative.Test) []value {
+func addresses(tests []dnf.Test) []value {
 	var out []value
 	add := func(a netip.Addr) {
 		if a.IsValid() {

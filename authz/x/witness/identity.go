@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 )
 
 // identity is a SPIFFE identity of Istio's form.
@@ -20,7 +20,7 @@ const maxParts = 6
 
 // sources are identities: the principals named, their edges, and every combination of the trust domains, namespaces and
 // accounts named.
-func sources(tests []alternative.Test, trustDomain string) []value {
+func sources(tests []dnf.Test, trustDomain string) []value {
 	var domains, namespaces, accounts, exact []string
 	add := func(list *[]string, s string) {
 		if s != "" && !strings.Contains(s, "/") && len(*list) < maxParts && !slices.Contains(*list, s) {
@@ -81,7 +81,7 @@ func sources(tests []alternative.Test, trustDomain string) []value {
 }
 
 // labelled are constants with the name of the test that they are of, the positive ones first.
-func labelled(tests []alternative.Test) []struct{ name, value string } {
+func labelled(tests []dnf.Test) []struct{ name, value string } {
 	var out []struct{ name, value string }
 	for _, t := range tests {
 		for _, v := range t.Values {
@@ -130,7 +130,7 @@ func parse(s string) (identity, bool) {
 }
 
 // tokens are issuers and subjects: those named, each with another of the other, and no token.
-func tokens(tests []alternative.Test, known []string) []value {
+func tokens(tests []dnf.Test, known []string) []value {
 	issuers, subjects := slices.Clone(known), []string(nil)
 	var out []value
 	add := func(list *[]string, more ...string) {

@@ -3,7 +3,7 @@ package witness
 import (
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
@@ -71,7 +71,7 @@ func (s *search) meet(parts ...*part) (query.Query, bool) {
 }
 
 // common are the values of a dimension that all parts accept, nil too where none of them asks.
-func (s *search) common(d alternative.Dimension, parts []*part) []value {
+func (s *search) common(d dnf.Dimension, parts []*part) []value {
 	var out []value
 	for i, p := range parts {
 		x := p.axis(d)
@@ -173,7 +173,7 @@ func (s *search) step(q *query.Query, o *part, keep []*part) {
 	}
 }
 
-func free(d alternative.Dimension, keep []*part) bool {
+func free(d dnf.Dimension, keep []*part) bool {
 	for _, p := range keep {
 		if p.axis(d) != nil {
 			return false
@@ -219,7 +219,7 @@ func (s *search) failsOnly(x *axis, clause int, v value) bool {
 }
 
 // walk puts each value into each query.
-func (s *search) walk(queries []query.Query, d alternative.Dimension, values []value) {
+func (s *search) walk(queries []query.Query, d dnf.Dimension, values []value) {
 	for _, q := range queries {
 		for _, v := range values {
 			next := q

@@ -8,7 +8,7 @@ import (
 
 	securityv1beta1 "istio.io/api/security/v1beta1"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
@@ -18,8 +18,8 @@ type search struct {
 	all      []*part
 	defaults query.Query
 	// dimensions that any alternative asks about, with all of their constants.
-	dimensions []alternative.Dimension
-	tests      map[alternative.Dimension][]alternative.Test
+	dimensions []dnf.Dimension
+	tests      map[dnf.Dimension][]dnf.Test
 
 	found Found
 	seen  map[string]bool
@@ -32,24 +32,24 @@ const maxAgain = 3
 
 // part is an alternative, ready to be asked.
 type part struct {
-	alternative.Alternative
-	matcher alternative.Matcher
+	dnf.Alternative
+	matcher dnf.Matcher
 	axes    []*axis
 }
 
 // axis is what an alternative asks about one dimension.
 type axis struct {
-	dimension alternative.Dimension
-	matcher   alternative.Matcher
-	clauses   []alternative.Matcher // one for each list of values or of values that must not be
-	values    []value               // that its constants suggest
-	good      []value               // those that pass
-	constants int                   // how many it names
-	passed    map[string]bool       // by the id of a value: whether it passes
+	dimension dnf.Dimension
+	matcher   dnf.Matcher
+	clauses   []dnf.Matcher   // one for each list of values or of values that must not be
+	values    []value         // that its constants suggest
+	good      []value         // those that pass
+	constants int             // how many it names
+	passed    map[string]bool // by the id of a value: whether it passes
 }
 
-func newSearch(alternatives []alternative.Alternative, o Options) (*search, error) {
-	s := &search{options: o, seen: map[string]bool{}, tests: map[alternative.Dimension][]alternative.Test{}}
+func newSearch(alternatives []dnf.Alternative, o Options) (*search, error) {
+	s := &search{options: o, seen: map[string]bool{}, tests: map[dnf.Dimension][]dnf.Test{}}
 	known := map[string]bool{}
 	for _, a := range alternatives {
 		if key := a.Key(); known[key] { // the same in both of two sets
@@ -83,11 +83,11 @@ func newSearch(alternatives []alternative.Alternative, o Options) (*search, erro
 
 // usable are the tests that count on the target: on a TCP port an ALLOW rule with HTTP attributes is no rule, and others lose
 // those attributes.
-func (s *search) usable(a *alternative.Alternative) ([]alternative.Test, bool) {
+func (s *search) usable(a *dnf.Alternative) ([]dnf.Test, bool) {
 	if !s.options.Target.TCP {
 		return a.Tests, true
 	}
-	var out []alternative.Test
+	var out []dnf.Test
 	for _, t := range a.Tests {
 		if !t.HTTP {
 			out = append(out, t)
@@ -119,16 +119,16 @@ func (s *search) setDefaults() {
 	}
 	for _, d := range s.dimensions {
 		switch {
-		case d.Kind == alternative.Source && q.Source == "":
+		case d.Kind == dnf.Source && q.Source == "":
 			q.Source = identity{s.trustDomain(), elsewhere, somebody}.String()
-		case d.Kind == alternative.Host && q.Host == "":
+		case d.Kind == dnf.Host && q.Host == "":
 			q.Host = elsewhere + ".example"
-		case d.Kind == alternative.Port && q.Port == 0:
+		case d.Kind == dnf.Port && q.Port == 0:
 			if q.Port = 80; len(s.options.Ports) > 0 {
 				q.Port = s.options.Ports[0]
 			}
-		case d.Kind == alternative.SourceIP && !q.SourceIP.IsValid(), d.Kind == alternative.RemoteIP && !q.RemoteIP.IsValid(),
-			d.Kind == alternative.DestinationIP && !q.DestinationIP.IsValid():
+		case d.Kind == dnf.SourceIP && !q.SourceIP.IsValid(), d.Kind == dnf.RemoteIP && !q.RemoteIP.IsValid(),
+			d.Kind == dnf.DestinationIP && !q.DestinationIP.IsValid():
 			put(&q, d, texts("203.0.113.7")[0])
 		}
 	}
@@ -139,12 +139,12 @@ func (s *search) compile(p *part) error {
 	target := s.options.Target
 	namespace := p.Object().Namespace
 	var err error
-	if p.matcher, err = alternative.Compile(p.Tests, namespace, target); err != nil {
+	if p.matcher, err = dnf.Compile(p.Tests, namespace, target); err != nil {
 		return err
 	}
 	for _, d := range p.Dimensions() {
 		x := &axis{dimension: d, passed: map[string]bool{}}
-		var own, clauses []alternative.Test
+		var own, clauses []dnf.Test
 		for _, t := range p.Tests {
 			if t.Dimension != d {
 				continue
@@ -163,13 +163,13 @@ func (s *search) compile(p *part) error {
 			}
 		}
 		s.found.Coverage.Clauses += len(clauses)
-		if x.matcher, err = alternative.Compile(own, namespace, target); err != nil {
+		if x.matcher, err = dnf.Compile(own, namespace, target); err != nil {
 			return err
 		}
 		for _, c := range clauses {
 			m := x.matcher
 			if len(clauses) > 1 {
-				if m, err = alternative.Compile([]alternative.Test{c}, namespace, target); err != nil {
+				if m, err = dnf.Compile([]dnf.Test{c}, namespace, target); err != nil {
 					return err
 				}
 			}
@@ -187,8 +187,8 @@ func (s *search) compile(p *part) error {
 }
 
 // candidates are those that the options leave.
-func (s *search) candidates(d alternative.Dimension, tests []alternative.Test) []value {
-	if d.Kind == alternative.Port && s.options.Ports != nil {
+func (s *search) candidates(d dnf.Dimension, tests []dnf.Test) []value {
+	if d.Kind == dnf.Port && s.options.Ports != nil {
 		var out []value
 		for _, p := range s.options.Ports {
 			out = append(out, texts(strconv.Itoa(int(p)))...)
@@ -196,14 +196,14 @@ func (s *search) candidates(d alternative.Dimension, tests []alternative.Test) [
 		return unique(out)
 	}
 	values := candidates(d, tests, s.trustDomain(), s.options.Issuers)
-	if d.Kind != alternative.Token || s.options.Issuers == nil {
+	if d.Kind != dnf.Token || s.options.Issuers == nil {
 		return values
 	}
 	return slices.DeleteFunc(values, func(v value) bool { return !v.absent && !slices.Contains(s.options.Issuers, v.token.issuer) })
 }
 
 // passes reports whether a value of one dimension passes a matcher that asks about this dimension alone.
-func (s *search) passes(m alternative.Matcher, d alternative.Dimension, v value) bool {
+func (s *search) passes(m dnf.Matcher, d dnf.Dimension, v value) bool {
 	q := s.defaults
 	put(&q, d, v)
 	return s.matches(m, &q)
@@ -219,13 +219,13 @@ func (s *search) accepts(x *axis, v value) bool {
 	return ok
 }
 
-func (s *search) matches(m alternative.Matcher, q *query.Query) bool {
+func (s *search) matches(m dnf.Matcher, q *query.Query) bool {
 	r, err := q.Request(s.options.Paths)
 	return err == nil && m.Match(r)
 }
 
 // axis returns what a part asks about a dimension, nil for nothing.
-func (p *part) axis(d alternative.Dimension) *axis {
+func (p *part) axis(d dnf.Dimension) *axis {
 	i := slices.IndexFunc(p.axes, func(x *axis) bool { return x.dimension == d })
 	if i < 0 {
 		return nil

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
@@ -44,39 +44,39 @@ func unique(list []value) []value {
 }
 
 // put sets a dimension of a query. Maps are copied, so that queries share nothing that is written.
-func put(q *query.Query, d alternative.Dimension, v value) {
+func put(q *query.Query, d dnf.Dimension, v value) {
 	switch d.Kind {
-	case alternative.Source:
+	case dnf.Source:
 		q.Source = v.text
-	case alternative.Method:
+	case dnf.Method:
 		q.Method = v.text
-	case alternative.Host:
+	case dnf.Host:
 		q.Host = v.text
-	case alternative.Path:
+	case dnf.Path:
 		q.Path = v.text
-	case alternative.ServerName:
+	case dnf.ServerName:
 		q.ServerName = v.text
-	case alternative.Port:
+	case dnf.Port:
 		var n int
 		_, _ = fmt.Sscan(v.text, &n)
 		q.Port = uint16(n) //nolint:gosec // candidates are made of 16-bit numbers
-	case alternative.SourceIP:
+	case dnf.SourceIP:
 		q.SourceIP, _ = netip.ParseAddr(v.text)
-	case alternative.RemoteIP:
+	case dnf.RemoteIP:
 		q.RemoteIP, _ = netip.ParseAddr(v.text)
-	case alternative.DestinationIP:
+	case dnf.DestinationIP:
 		q.DestinationIP, _ = netip.ParseAddr(v.text)
-	case alternative.Head:
+	case dnf.Head:
 		q.Headers = slices.DeleteFunc(slices.Clone(q.Headers), func(h query.Header) bool { return strings.EqualFold(h.Name, d.Name) })
 		if !v.absent {
 			q.Headers = append(q.Headers, query.Header{Name: d.Name, Value: v.text})
 		}
-	case alternative.Token:
+	case dnf.Token:
 		q.Claims = with(q.Claims, []string{"iss"}, v.token.issuer, v.absent)
 		q.Claims = with(q.Claims, []string{"sub"}, v.token.subject, v.absent)
-	case alternative.Claim:
+	case dnf.Claim:
 		q.Claims = with(q.Claims, strings.Split(d.Name, "]["), v.content(), v.absent)
-	case alternative.Metadata:
+	case dnf.Metadata:
 		filter, key, _ := strings.Cut(strings.TrimSuffix(d.Name, "]"), "[")
 		m := map[string]map[string]any{}
 		for k, values := range q.Metadata {

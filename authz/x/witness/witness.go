@@ -21,7 +21,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
-	"github.com/gowaypoint/gowaypoint/authz/x/alternative"
+	"github.com/gowaypoint/gowaypoint/authz/x/dnf"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
@@ -83,7 +83,7 @@ func Of(policies []istio.Policy, o Options) (*Found, error) {
 	if o.Limit == 0 {
 		o.Limit = DefaultLimit
 	}
-	s, err := newSearch(alternative.Of(policies), o)
+	s, err := newSearch(dnf.Of(policies), o)
 	if err != nil {
 		return nil, err
 	}

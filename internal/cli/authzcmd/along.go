@@ -11,15 +11,15 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
-	"github.com/gowaypoint/gowaypoint/authz/x/way"
 )
 
 // asked is a proxy that was asked, with what it said.
 type asked struct {
 	*result
-	as    question   // what the proxy sees
-	proxy *way.Proxy // nil for a dumped chain, and where nobody enforces anything
+	as    question         // what the proxy sees
+	proxy *proxypath.Proxy // nil for a dumped chain, and where nobody enforces anything
 }
 
 // answered is the answer of one way. All of its proxies are asked, also those after a refusal, which the request does not reach.
@@ -39,9 +39,9 @@ func (q *question) ways(c *cobra.Command) (*result, []answered, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	options := way.Options{Choice: q.Choice, Port: q.Port, Client: q.Source, Pods: pods}
+	options := proxypath.Options{Choice: q.Choice, Port: q.Port, Client: q.Source, Pods: pods}
 	options.TCP = options.TCP || q.Query.TCP
-	judge := way.Judge{Set: q.set}
+	judge := proxypath.Judge{Set: q.set}
 	plan, err := judge.Plan(options)
 	if err != nil {
 		return nil, nil, err
@@ -49,7 +49,7 @@ func (q *question) ways(c *cobra.Command) (*result, []answered, error) {
 	if judge.Paths, err = normalization(q.set, q.mode); err != nil {
 		return nil, nil, err
 	}
-	proxies := map[*way.Proxy]*asked{}
+	proxies := map[*proxypath.Proxy]*asked{}
 	for i, w := range plan.Ways {
 		for j := range w.Proxies {
 			if proxies[&w.Proxies[j]], err = q.prepare(plan, &w.Proxies[j], i+j == 0); err != nil {
@@ -57,7 +57,7 @@ func (q *question) ways(c *cobra.Command) (*result, []answered, error) {
 			}
 		}
 	}
-	judge.Admit = func(p *way.Proxy, seen *query.Query) (string, error) { return proxies[p].admit(seen) }
+	judge.Admit = func(p *proxypath.Proxy, seen *query.Query) (string, error) { return proxies[p].admit(seen) }
 	answer, err := judge.Ask(options, &q.Query)
 	if err != nil {
 		return nil, nil, err
@@ -65,7 +65,7 @@ func (q *question) ways(c *cobra.Command) (*result, []answered, error) {
 	var all []answered
 	for i, said := range answer.Said {
 		o := answered{when: plan.Ways[i].When, byPod: plan.ByPod}
-		decider := way.Decider(said)
+		decider := proxypath.Decider(said)
 		for j := range said {
 			a := proxies[said[j].Proxy]
 			a.describe(c, &said[j])
@@ -83,7 +83,7 @@ func (q *question) ways(c *cobra.Command) (*result, []answered, error) {
 		all = append(all, o)
 	}
 	decision, _ := answer.Decision()
-	return one(all, decision == way.Depends), all, nil
+	return one(all, decision == proxypath.Depends), all, nil
 }
 
 // rewritten says what becomes of the request if it comes through a gateway whose routes change its path or host. A client that is known is no such gateway,
@@ -113,7 +113,7 @@ func (q *question) rewritten(c *cobra.Command, called istio.Object) ([]string, e
 
 // prepare collects what is needed to describe a proxy's decision. For the first
 // proxy it compiles all policies of the input, so that all errors are reported.
-func (q *question) prepare(plan *way.Plan, p *way.Proxy, first bool) (*asked, error) {
+func (q *question) prepare(plan *proxypath.Plan, p *proxypath.Proxy, first bool) (*asked, error) {
 	a := &asked{as: *q, proxy: p}
 	s := &subject{set: q.set, target: &p.Target, tcp: p.Target.TCP || p.Enforcer == istio.ByZtunnel, port: p.Port}
 	policies := q.set.PoliciesFor(&p.Target.Target)
@@ -142,7 +142,7 @@ func (a *asked) admit(seen *query.Query) (rejection string, err error) {
 }
 
 // describe fills in the result from what the proxy decided.
-func (a *asked) describe(c *cobra.Command, said *way.Said) {
+func (a *asked) describe(c *cobra.Command, said *proxypath.Said) {
 	p := said.Proxy
 	request, err := a.as.Request(a.as.subject.paths)
 	if err == nil {
@@ -173,7 +173,7 @@ func (a *asked) describe(c *cobra.Command, said *way.Said) {
 }
 
 // atZtunnel says how a refusal of a ztunnel shows.
-func (a *asked) atZtunnel(p *way.Proxy) {
+func (a *asked) atZtunnel(p *proxypath.Proxy) {
 	a.Details = "connection closed due to policy rejection: allow policies exist, but none allowed"
 	if a.Policy != nil {
 		a.Details = "connection closed due to policy rejection: explicitly denied by: " + a.Policy.Namespace + "/" + a.Policy.Name
@@ -184,7 +184,7 @@ func (a *asked) atZtunnel(p *way.Proxy) {
 }
 
 // nobody is the answer where no proxy has any policy. What is wrong with the input is told all the same.
-func (q *question) nobody(plan *way.Plan) (*asked, error) {
+func (q *question) nobody(plan *proxypath.Plan) (*asked, error) {
 	t := manifest.Target{Object: plan.Object, Target: istio.Target{Version: q.Version, RootNamespace: q.set.RootNamespace(), Objects: []istio.Object{plan.Object}}}
 	s := &subject{set: q.set, target: &t, port: plan.Port, dialled: plan.Port, tcp: q.TCP, notes: plan.Notes}
 	if err := q.compile(s, q.set.IstioPolicies()); err != nil {
@@ -240,7 +240,7 @@ func one(all []answered, differ bool) *result {
 	}
 	switch {
 	case all[0].byPod:
-	case out.Verdict == depends && slices.ContainsFunc(all, func(o answered) bool { return way.IsAboutPort(o.when) }):
+	case out.Verdict == depends && slices.ContainsFunc(all, func(o answered) bool { return proxypath.IsAboutPort(o.when) }):
 		out.Because = "the decision depends on the port or on which PeerAuthentication applies"
 		out.Notes = append(out.Notes, "specify the port with --port, and pass only the PeerAuthentications that are applied")
 	case out.Verdict == depends:

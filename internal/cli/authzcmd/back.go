@@ -16,13 +16,13 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/x/decompile"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/reverse"
 )
 
 // recovered is a policy that was found in one or several filter chains.
 type recovered struct {
-	reverse.Policy
+	decompile.Policy
 	chains []*manifest.Chain
 	other  []string // chains in which the policy of this name is another
 }
@@ -57,7 +57,7 @@ func (v *converter) back(cmd *cobra.Command, set *manifest.Set) error {
 func recoverPolicies(chains []*manifest.Chain) []*recovered {
 	var out []*recovered
 	for _, c := range chains {
-		for _, p := range reverse.Policies(rbacFilters(c)) {
+		for _, p := range decompile.Policies(rbacFilters(c)) {
 			i := slices.IndexFunc(out, func(r *recovered) bool {
 				return r.Namespace == p.Namespace && r.Name == p.Name && r.Spec.GetAction() == p.Spec.GetAction()
 			})
@@ -90,14 +90,14 @@ func sameRules(a, b map[string]*rbacv3.Policy) bool {
 	return true
 }
 
-func rbacFilters(c *manifest.Chain) []reverse.Filter {
-	var out []reverse.Filter
+func rbacFilters(c *manifest.Chain) []decompile.Filter {
+	var out []decompile.Filter
 	for _, f := range c.Filters {
 		switch {
 		case f.HTTP != nil:
-			out = append(out, reverse.Filter{Rules: f.HTTP.GetRules(), Shadow: f.HTTP.GetShadowRules(), Custom: f.HTTP.GetShadowRulesStatPrefix() == customStats})
+			out = append(out, decompile.Filter{Rules: f.HTTP.GetRules(), Shadow: f.HTTP.GetShadowRules(), Custom: f.HTTP.GetShadowRulesStatPrefix() == customStats})
 		case f.Network != nil:
-			out = append(out, reverse.Filter{
+			out = append(out, decompile.Filter{
 				Rules: f.Network.GetRules(), Shadow: f.Network.GetShadowRules(), Custom: f.Network.GetShadowRulesStatPrefix() == customStats, TCP: true,
 			})
 		}
@@ -117,7 +117,7 @@ func writeChains(w io.Writer, chains []*manifest.Chain) {
 			switch {
 			case f.HTTP != nil && f.HTTP.GetRules() != nil && len(f.HTTP.GetRules().GetPolicies()) == 0,
 				f.Network != nil && f.Network.GetRules() != nil && len(f.Network.GetRules().GetPolicies()) == 0:
-				if rules := append(rbacFilters(c), reverse.Filter{}); rules[0].Rules.GetAction() == rbacv3.RBAC_ALLOW {
+				if rules := append(rbacFilters(c), decompile.Filter{}); rules[0].Rules.GetAction() == rbacv3.RBAC_ALLOW {
 					fmt.Fprintln(w, "#     denies all connections: an ALLOW policy applies, but none of its rules "+
 						"can match TCP")
 				}

@@ -13,7 +13,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/policytest"
-	"github.com/gowaypoint/gowaypoint/authz/x/way"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
 // casesRun is one run of waypoint authz test.
@@ -142,7 +142,7 @@ func (r *casesRun) targets(cases []policytest.Case) []istio.Object {
 			continue
 		}
 		seen[choice.For] = true
-		plan, err := way.Find(r.set, way.Options{Choice: choice})
+		plan, err := proxypath.Find(r.set, proxypath.Options{Choice: choice})
 		if err != nil {
 			return nil
 		}

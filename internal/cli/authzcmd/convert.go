@@ -18,7 +18,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/way"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
 
@@ -123,7 +123,7 @@ type converted struct {
 func (v *converter) forward(cmd *cobra.Command, set *manifest.Set) ([]converted, error) {
 	v.Namespace = v.namespace
 	choices := []manifest.Choice{v.Choice}
-	if targets := way.Targets(set); v.For == "" && len(targets) > 0 {
+	if targets := proxypath.Targets(set); v.For == "" && len(targets) > 0 {
 		choices = nil
 		for _, o := range targets {
 			c := v.Choice
@@ -133,7 +133,7 @@ func (v *converter) forward(cmd *cobra.Command, set *manifest.Set) ([]converted,
 	}
 	var out []converted
 	for _, c := range choices {
-		plan, err := way.Find(set, way.Options{Choice: c, Exact: v.For == ""})
+		plan, err := proxypath.Find(set, proxypath.Options{Choice: c, Exact: v.For == ""})
 		if err != nil {
 			return nil, err
 		}

@@ -20,8 +20,8 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/policydiff"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
-	"github.com/gowaypoint/gowaypoint/authz/x/way"
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
@@ -337,7 +337,7 @@ func (r *diffRun) targets() ([]string, error) {
 	if r.For != "" {
 		var errs []error
 		for i := range r.sets { // one side may lack it
-			if _, err := way.Find(r.sets[i], r.question(r.For, r.TCP)); err != nil {
+			if _, err := proxypath.Find(r.sets[i], r.question(r.For, r.TCP)); err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", r.names[i], err))
 			}
 		}
@@ -347,7 +347,7 @@ func (r *diffRun) targets() ([]string, error) {
 		return []string{r.For}, nil
 	}
 	var out []string
-	for _, o := range slices.Concat(inParallel(r.sets[:], way.Targets)...) {
+	for _, o := range slices.Concat(inParallel(r.sets[:], proxypath.Targets)...) {
 		out = append(out, manifest.ObjectName(o))
 	}
 	if len(out) == 0 && !skippedFor(r.sets[0]).affectsResult() && !skippedFor(r.sets[1]).affectsResult() {
@@ -364,8 +364,8 @@ func (r *diffRun) targets() ([]string, error) {
 }
 
 // question is what is compared for.
-func (r *diffRun) question(name string, tcp bool) way.Options {
-	o := way.Options{Choice: r.Choice, Pods: r.podsMode}
+func (r *diffRun) question(name string, tcp bool) proxypath.Options {
+	o := proxypath.Options{Choice: r.Choice, Pods: r.podsMode}
 	o.For, o.Namespace, o.TCP = name, r.namespace, tcp
 	return o
 }
@@ -379,7 +379,7 @@ func (r *diffRun) compare() ([]*difference, error) {
 	if err := r.edited(); err != nil {
 		return nil, err
 	}
-	r.clients = slices.Concat(way.Clients(r.sets[0]), way.Clients(r.sets[1]))
+	r.clients = slices.Concat(proxypath.Clients(r.sets[0]), proxypath.Clients(r.sets[1]))
 	slices.Sort(r.clients)
 	r.clients = slices.Compact(r.clients)
 	var out []*difference

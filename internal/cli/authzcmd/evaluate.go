@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtsim"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
-	"github.com/gowaypoint/gowaypoint/authz/x/token"
-	"github.com/gowaypoint/gowaypoint/authz/x/words"
+	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 	"github.com/gowaypoint/gowaypoint/internal/cli/complete"
 )
 
@@ -194,36 +194,36 @@ func (out *result) refuse(status int, because string) {
 
 // authenticate does the JWT filter's part. It reports whether the request was refused.
 func (q *question) authenticate(out *result) (refused bool, err error) {
-	var rules []token.Rule
+	var rules []jwtsim.Rule
 	if q.subject.unguarded || q.subject.atZtunnel() { // it sees no HTTP, and so no token
 		q.Claims = nil
 		return false, nil
 	}
 	if q.subject.target != nil {
-		rules = token.RulesFor(q.set, q.subject.target)
+		rules = jwtsim.RulesFor(q.set, q.subject.target)
 	}
 	if q.token == "" {
-		if q.token, err = token.Carried(&q.Query, rules); err != nil {
+		if q.token, err = jwtsim.Carried(&q.Query, rules); err != nil {
 			out.refuse(401, err.Error()+"; the request is rejected before policies are evaluated")
 			return true, nil //nolint:nilerr // it is the answer
 		}
 	}
 	if q.token == "" {
-		if name := token.Unread(&q.Query); name != "" {
+		if name := jwtsim.Unread(&q.Query); name != "" {
 			out.Notes = append(out.Notes, fmt.Sprintf("the header %s contains a token, but no RequestAuthentication "+
 				"in the input reads that header, so policies see no claims (use --jwt to supply them)", name))
 		}
-		why := token.Missing(&q.Query, rules)
+		why := jwtsim.Missing(&q.Query, rules)
 		if why != "" {
 			out.refuse(401, why+"; the request is rejected before policies are evaluated")
 		}
 		return why != "", nil
 	}
-	t, err := token.Read(q.token)
+	t, err := jwtsim.Read(q.token)
 	if err != nil {
 		return false, err
 	}
-	if q.subject.target != nil && !token.Reads(q.set, rules) {
+	if q.subject.target != nil && !jwtsim.Reads(q.set, rules) {
 		out.Notes = append(out.Notes, "the token is ignored because no RequestAuthentication in the input applies to "+
 			"this target; add the Service or Gateway to its targetRefs")
 		return false, nil
@@ -238,12 +238,12 @@ func (q *question) authenticate(out *result) (refused bool, err error) {
 		out.Notes = append(out.Notes, "the claims are assumed to be verified because the input has no "+
 			"RequestAuthentication for this target; if the mesh has none either, policies see no token")
 	}
-	claims, status, why := token.Authenticate(t, rules, time.Now())
+	claims, status, why := jwtsim.Authenticate(t, rules, time.Now())
 	if status != 0 {
 		out.refuse(status, why+"; the request is rejected before policies are evaluated")
 		return true, nil
 	}
-	if rule, ok := token.Find(rules, claims["iss"]); ok && rule.Header {
+	if rule, ok := jwtsim.Find(rules, claims["iss"]); ok && rule.Header {
 		out.Notes = append(out.Notes, rule.From+" copies claims to headers; if a policy uses those headers, pass "+
 			"them with --header")
 	}
@@ -399,7 +399,7 @@ func (q *question) missing(c *cobra.Command, x *authz.ChainExplanation) []string
 				c.Flags().Changed(strings.TrimPrefix(flag, "--")) {
 				continue
 			}
-			names, flags = append(names, words.Attribute(v.Attribute)), append(flags, flag)
+			names, flags = append(names, reasontext.Attribute(v.Attribute)), append(flags, flag)
 			unknown = unknown || v.Value == "unknown"
 		}
 	}

@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtsim"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/token"
-	"github.com/gowaypoint/gowaypoint/authz/x/words"
+	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 )
 
 func explainCommand() *cobra.Command {
@@ -296,7 +296,7 @@ func (i *requestInfo) lines() [][2]string {
 		add("header", h)
 	}
 	if i.Claims != nil {
-		add("JWT claims", token.Show(i.Claims))
+		add("JWT claims", jwtsim.Show(i.Claims))
 	}
 	if i.Port != 0 {
 		add("port", fmt.Sprint(i.Port))
@@ -359,7 +359,7 @@ func writeReasons(w io.Writer, reasons []reason, matched bool, indent string) {
 			fmt.Fprint(w, indent, noRules)
 		case !matched:
 			fmt.Fprintf(w, "%s%s is %s, expected %s", indent, r.Attribute, r.Got, r.Wanted)
-		case r.Got == words.NotKnown:
+		case r.Got == reasontext.NotKnown:
 			fmt.Fprintf(w, "%s%s is %s and could be %s, so the condition is assumed to match (only ALLOW policies "+
 				"require a known value)", indent, r.Attribute, r.Got, r.Wanted)
 		case r.Got == r.Wanted:

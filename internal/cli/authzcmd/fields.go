@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/words"
+	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 	securityv1beta1 "istio.io/api/security/v1beta1"
 )
 
@@ -92,14 +92,14 @@ func conditionAttributes(key string) []string {
 		return strings.ReplaceAll(strings.TrimSuffix(s, "]"), "][", "."), ok
 	}
 	if name, ok := inner("request.headers"); ok {
-		return []string{words.Attribute("header " + name), words.Attribute("header " + strings.ToLower(name))}
+		return []string{reasontext.Attribute("header " + name), reasontext.Attribute("header " + strings.ToLower(name))}
 	}
 	if name, ok := inner("request.auth.claims"); ok {
-		return []string{words.Attribute("metadata envoy.filters.http.jwt_authn payload." + name)}
+		return []string{reasontext.Attribute("metadata envoy.filters.http.jwt_authn payload." + name)}
 	}
 	if rest, ok := strings.CutPrefix(key, "experimental."); ok {
 		filter, name, _ := strings.Cut(strings.TrimSuffix(rest, "]"), "[")
-		return []string{words.Attribute("metadata " + filter + " " + name)}
+		return []string{reasontext.Attribute("metadata " + filter + " " + name)}
 	}
 	return nil
 }

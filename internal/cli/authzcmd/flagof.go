@@ -3,14 +3,14 @@ package authzcmd
 import (
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/authz/x/words"
+	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 )
 
 const spiffe = "spiffe://"
 
 // flagOf is the flag that gives an attribute, "" for those that are always there.
 func flagOf(name string) string {
-	switch plain := words.Attribute(name); plain {
+	switch plain := reasontext.Attribute(name); plain {
 	case "source principal":
 		return "--source"
 	case "host":

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/authz"
-	"github.com/gowaypoint/gowaypoint/authz/x/words"
+	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 )
 
 // hints look for conditions that do not hold by a hair, where the policy probably means more than it says.
@@ -43,11 +43,11 @@ func hints(x *authz.ChainExplanation) []string {
 
 func hint(r *authz.Reason) string {
 	got, err := strconv.Unquote(r.Got)
-	wants := words.Wanted(r.Attribute, r.Wanted)
+	wants := reasontext.Wanted(r.Attribute, r.Wanted)
 	if err != nil || strings.HasPrefix(wants, "not ") {
 		return ""
 	}
-	switch words.Attribute(r.Attribute) {
+	switch reasontext.Attribute(r.Attribute) {
 	case "host":
 		host, port, err := net.SplitHostPort(got)
 		if err == nil && strings.Contains(strings.ToLower(wants), strconv.Quote(strings.ToLower(host))) {

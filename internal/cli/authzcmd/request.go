@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtsim"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
-	"github.com/gowaypoint/gowaypoint/authz/x/token"
 )
 
 // requestFlags are the flags that say what is asked. They are those of query.Query.Args.
@@ -134,7 +134,7 @@ func (r *requestFlags) header(line string) error {
 
 func (r *requestFlags) filterMetadata(text string) error {
 	filter, value, ok := strings.Cut(text, "=")
-	object, err := token.Object(value)
+	object, err := jwtsim.Object(value)
 	if !ok || err != nil {
 		return fmt.Errorf("invalid --metadata %q: expected FILTER={…} with a JSON object", text)
 	}

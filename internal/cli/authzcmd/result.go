@@ -5,7 +5,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/words"
+	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 )
 
 // result is what check and explain say, and its JSON form (-o json). The form is documented in docs/reference/policy-json-output.md: fields are added,
@@ -226,7 +226,7 @@ func (s *subject) reasons(source authz.Source, list []authz.Reason) []reason {
 			out = append(out, reason{AnyOf: any})
 			continue
 		}
-		one := reason{Attribute: words.Attribute(r.Attribute), Wanted: words.Wanted(r.Attribute, r.Wanted), Got: words.Got(r.Attribute, r.Got)}
+		one := reason{Attribute: reasontext.Attribute(r.Attribute), Wanted: reasontext.Wanted(r.Attribute, r.Wanted), Got: reasontext.Got(r.Attribute, r.Got)}
 		if object := s.set.Policy(source.Namespace, source.Name); object != nil && source.Rule < len(object.Spec.GetRules()) {
 			one.Fields = about(object.Spec.GetRules()[source.Rule], one.Attribute, one.Wanted)
 			if len(one.Fields) > 0 {

@@ -9,8 +9,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/gowaypoint/gowaypoint/authz/x/decompile"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/reverse"
 )
 
 // run executes waypoint authz, and returns what it prints.
@@ -40,7 +40,7 @@ func TestIstiodThereAndBack(t *testing.T) {
 		}
 		policies := 0
 		for i := range set.Chains {
-			for _, p := range reverse.Policies(rbacFilters(&set.Chains[i])) {
+			for _, p := range decompile.Policies(rbacFilters(&set.Chains[i])) {
 				policies++
 				if p.Problem != "" {
 					t.Errorf("%s: %s: policy %s/%s: %s", file, &set.Chains[i], p.Namespace, p.Name, p.Problem)

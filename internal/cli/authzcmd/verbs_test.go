@@ -15,7 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/way"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
@@ -87,8 +87,8 @@ func (m *oneMesh) library() {
 	if s := set.Service(istio.Object{Kind: "Service", Namespace: "shop", Name: strings.TrimPrefix(m.q.For, "Service/shop/")}); s != nil {
 		m.dialled = m.q.Port == 0 && len(s.Ports) == 1 || slices.ContainsFunc(s.Ports, func(p istio.Port) bool { return p.Number == m.q.Port })
 	}
-	judge := way.Judge{Set: set, Paths: pathnorm.Base}
-	answer, err := judge.Ask(way.Options{Choice: manifest.Choice{For: m.q.For}}, &m.q.Query)
+	judge := proxypath.Judge{Set: set, Paths: pathnorm.Base}
+	answer, err := judge.Ask(proxypath.Options{Choice: manifest.Choice{For: m.q.For}}, &m.q.Query)
 	if err != nil {
 		m.wrong("the library %v", err)
 		return

@@ -10,7 +10,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
-	"github.com/gowaypoint/gowaypoint/authz/x/words"
+	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 )
 
 // Whatever a policy writes comes back in its own notation when a request does not match it.
@@ -50,7 +50,7 @@ func TestWantedIsWhatThePolicySays(t *testing.T) {
 			t.Errorf("%s: %v", c.rule, reasons)
 			continue
 		}
-		name, wants := words.Attribute(reasons[0].Attribute), words.Wanted(reasons[0].Attribute, reasons[0].Wanted)
+		name, wants := reasontext.Attribute(reasons[0].Attribute), reasontext.Wanted(reasons[0].Attribute, reasons[0].Wanted)
 		if name != c.attribute || wants != c.wanted {
 			t.Errorf("%s: %s wanted %s; want %s wanted %s (of %s)", c.rule, name, wants, c.attribute, c.wanted, reasons[0])
 		}

@@ -14,10 +14,10 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
-	"github.com/gowaypoint/gowaypoint/authz/x/way"
+	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 	"github.com/gowaypoint/gowaypoint/authz/x/witness"
-	"github.com/gowaypoint/gowaypoint/authz/x/words"
 )
 
 // Options of Make.
@@ -123,11 +123,11 @@ func Make(set *manifest.Set, o Options) (*Plan, error) {
 // served is what the waypoint that is asked decides by for a Service; nil if the way there does not lead through it. Where the configuration leaves open which
 // waypoint it is, it is this one.
 func served(set *manifest.Set, name, gateway string) (*manifest.Target, error) {
-	o := way.Options{Choice: manifest.Choice{For: name}, Exact: true}
-	plan, err := way.Find(set, o)
+	o := proxypath.Options{Choice: manifest.Choice{For: name}, Exact: true}
+	plan, err := proxypath.Find(set, o)
 	if err != nil {
 		o.Waypoint = gateway
-		if plan, err = way.Find(set, o); err != nil {
+		if plan, err = proxypath.Find(set, o); err != nil {
 			return nil, err
 		}
 	}
@@ -381,7 +381,7 @@ func text(q query.Query) string {
 func because(x *authz.ChainExplanation) (why, policy, key string) {
 	v := &x.Verdict
 	if v.Policy != "" {
-		name := words.Rule(v.Policy, v.Source)
+		name := reasontext.Rule(v.Policy, v.Source)
 		return name + " matches", name, v.Policy
 	}
 	if v.Allowed {
@@ -393,11 +393,11 @@ func because(x *authz.ChainExplanation) (why, policy, key string) {
 		return "no ALLOW policy matches", "", ""
 	}
 	n := &set.Policies[set.Nearest]
-	name := words.Rule(n.Policy, n.Source)
+	name := reasontext.Rule(n.Policy, n.Source)
 	var asked []string
 	key = "not " + n.Policy
 	for _, r := range n.Reasons {
-		asked = append(asked, words.Attribute(r.Attribute))
+		asked = append(asked, reasontext.Attribute(r.Attribute))
 		key += " " + r.Attribute
 	}
 	slices.Sort(asked)

@@ -11,8 +11,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/traffic"
-	"github.com/gowaypoint/gowaypoint/authz/x/way"
 )
 
 // A Status says whether a Service's policies are safe to enforce.
@@ -153,9 +153,9 @@ func (c *Check) Run(h *History) (results []Result, unprotected []string) {
 }
 
 // enforcers returns the proxies in front of o that have a policy.
-func (c *Check) enforcers(o istio.Object) (proxies []way.Proxy, err error) {
+func (c *Check) enforcers(o istio.Object) (proxies []proxypath.Proxy, err error) {
 	set := c.Policies.Set
-	plan, err := way.Find(set, way.Options{Choice: manifest.Choice{For: manifest.ObjectName(o)}, Pods: c.Policies.Pods, Exact: true})
+	plan, err := proxypath.Find(set, proxypath.Options{Choice: manifest.Choice{For: manifest.ObjectName(o)}, Pods: c.Policies.Pods, Exact: true})
 	if err != nil {
 		return nil, err
 	}
@@ -175,7 +175,7 @@ func (c *Check) enforcers(o istio.Object) (proxies []way.Proxy, err error) {
 
 // checkGaps reports periods in which Prometheus has no sample from an enforcing
 // proxy. It returns the first step in which every such proxy had one.
-func (c *Check) checkGaps(s *subject, h *History, enforcers []way.Proxy) (firstScraped int) {
+func (c *Check) checkGaps(s *subject, h *History, enforcers []proxypath.Proxy) (firstScraped int) {
 	scraped := map[string]stepSet{}
 	for _, p := range enforcers {
 		name, reporter, proxy := "ztunnel or the sidecars", traffic.ReporterDestination, anyZtunnel

@@ -7,11 +7,11 @@ import (
 	"slices"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
-	"github.com/gowaypoint/gowaypoint/authz/x/way"
+	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 )
 
 // Lost are the policies that somebody enforces today, and that nobody would enforce after the steps.
-func (f *Found) Lost(steps []Step) ([]way.Loss, error) {
+func (f *Found) Lost(steps []Step) ([]proxypath.Loss, error) {
 	now := f.state()
 	before, err := now.read()
 	if err != nil {
@@ -22,13 +22,13 @@ func (f *Found) Lost(steps []Step) ([]way.Loss, error) {
 			now.apply(c)
 		}
 	}
-	var out []way.Loss
+	var out []proxypath.Loss
 	for _, after := range now.ways() {
 		set, err := after.read()
 		if err != nil {
 			return nil, err
 		}
-		lost, err := way.Lost(before, set)
+		lost, err := proxypath.Lost(before, set)
 		if err != nil {
 			return nil, err
 		}

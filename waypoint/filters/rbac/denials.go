@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/authz"
-	"github.com/gowaypoint/gowaypoint/authz/x/words"
+	"github.com/gowaypoint/gowaypoint/authz/x/reasontext"
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 )
 
@@ -50,7 +50,7 @@ func (d *Denials) why(set *authz.PolicySet, q *query, now time.Time) string {
 	d.mu.Lock()
 	d.clauses.giveBack(clauses - w.Spent)
 	d.mu.Unlock()
-	return words.Sentence(w)
+	return reasontext.Sentence(w)
 }
 
 // line is one denial, with strings of its own.

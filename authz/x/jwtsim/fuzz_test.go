@@ -1,0 +1,32 @@
+package jwtsim_test
+
+import (
+	"encoding/base64"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/jwtsim"
+)
+
+// FuzzToken: whatever stands in the place of a token's payload is refused with a status, or gives claims; it never does both.
+func FuzzToken(f *testing.F) {
+	for _, s := range []string{`{"iss":"a","sub":"b","aud":["c"],"exp":1,"scope":"a b"}`, `{"exp":1e400}`, `{"exp":-1e300,"nbf":"x"}`, `[]`, `null`, `{} {}`, `{"aud":{}}`} {
+		f.Add(s)
+	}
+	rules := []jwtsim.Rule{{From: "RequestAuthentication a/b jwtRules[0]", Issuer: "a", Audiences: []string{"https://c/"}, Lists: []string{"roles"}}}
+	head := "eyJ" + base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`))[3:]
+	f.Fuzz(func(t *testing.T, payload string) {
+		tok, err := jwtsim.Read(head + "." + base64.RawURLEncoding.EncodeToString([]byte(payload)) + ".x")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, known := range [][]jwtsim.Rule{nil, rules} {
+			claims, status, why := jwtsim.Authenticate(tok, known, time.Unix(1e9, 0))
+			refused := status == http.StatusUnauthorized || status == http.StatusForbidden
+			if refused == (claims != nil) || refused == (why == "") || !refused && status != 0 {
+				t.Errorf("%q: %v %d %q", payload, claims, status, why)
+			}
+		}
+	})
+}
