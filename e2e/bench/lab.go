@@ -15,8 +15,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
 // Lab is where measurements are taken: identities and loopback addresses of this process's own.
@@ -29,20 +29,20 @@ type Lab struct {
 	// something. Empty: none.
 	Profiles string
 
-	ca                    *mesh.CA
-	client, pod, waypoint *mesh.Identity
-	stranger              *mesh.Identity // whom a policy with Principal refuses
+	ca                    *testmesh.CA
+	client, pod, waypoint *testmesh.Identity
+	stranger              *testmesh.Identity // whom a policy with Principal refuses
 	network               func(host byte) netip.Addr
 }
 
 // NewLab makes a lab.
 func NewLab() (*Lab, error) {
-	ca, err := mesh.NewCA()
+	ca, err := testmesh.NewCA()
 	if err != nil {
 		return nil, err
 	}
 	l := &Lab{Warm: time.Second, Window: 3 * time.Second, ca: ca}
-	for account, id := range map[string]**mesh.Identity{"client": &l.client, "helloworld": &l.pod, "waypoint": &l.waypoint, "stranger": &l.stranger} {
+	for account, id := range map[string]**testmesh.Identity{"client": &l.client, "helloworld": &l.pod, "waypoint": &l.waypoint, "stranger": &l.stranger} {
 		if *id, err = ca.Issue("default", account); err != nil {
 			return nil, err
 		}
@@ -91,9 +91,9 @@ type Sample struct {
 	LoadPercent  float64 `json:"load_percent,omitempty"`  // of one processor, by load and backend
 	OtherPercent float64 `json:"other_percent,omitempty"` // of the proxy's processors, by neither: the machine's noise
 
-	Memory              subject.Memory `json:"memory"`
-	UpstreamConnections int64          `json:"upstream_connections"` // HBONE connections to the pod, since the start
-	UpstreamTunnels     int64          `json:"upstream_tunnels"`     // CONNECTs that the pod answered, since the start
+	Memory              proxyproc.Memory `json:"memory"`
+	UpstreamConnections int64            `json:"upstream_connections"` // HBONE connections to the pod, since the start
+	UpstreamTunnels     int64            `json:"upstream_tunnels"`     // CONNECTs that the pod answered, since the start
 }
 
 // session is one measurement under way.
@@ -101,7 +101,7 @@ type session struct {
 	lab    *Lab
 	cpus   []int // of the proxy; empty: all
 	shared bool  // some of them are the load's too
-	proxy  subject.Proxy
+	proxy  proxyproc.Proxy
 	target load.Target
 	get    *load.Request
 	conns  []*load.Conn
@@ -119,7 +119,7 @@ type usage struct {
 
 // Measure starts a proxy, checks that it answers as it should, and runs the row. A row that cannot be measured here, or with
 // this subject, gives a *LeftOut.
-func (l *Lab) Measure(ctx context.Context, s subject.Subject, row Row) (*Sample, error) {
+func (l *Lab) Measure(ctx context.Context, s proxyproc.Subject, row Row) (*Sample, error) {
 	if row.measure != nil {
 		return row.measure(ctx, l, s, row)
 	}
@@ -127,11 +127,11 @@ func (l *Lab) Measure(ctx context.Context, s subject.Subject, row Row) (*Sample,
 }
 
 // measure runs a row with the proxy on these processors; shared: some of them are the load's too.
-func (l *Lab) measure(ctx context.Context, s subject.Subject, row Row, cpus []int, shared bool) (sample *Sample, err error) {
+func (l *Lab) measure(ctx context.Context, s proxyproc.Subject, row Row, cpus []int, shared bool) (sample *Sample, err error) {
 	ctx, cancel := context.WithTimeout(ctx, l.Warm+l.Window+5*time.Minute)
 	defer cancel()
-	c := mesh.Config{Listen: l.network(3), Pod: l.network(2), VIP: netip.AddrFrom4([4]byte{10, 96, 0, 1}), Policy: row.Policy, Port: row.Port}
-	b, err := backend.Start(netip.AddrPortFrom(c.Pod, mesh.HBONEPort).String(), netip.AddrPortFrom(c.Pod, mesh.ServicePort).String(),
+	c := testmesh.Config{Listen: l.network(3), Pod: l.network(2), VIP: netip.AddrFrom4([4]byte{10, 96, 0, 1}), Policy: row.Policy, Port: row.Port}
+	b, err := backend.Start(netip.AddrPortFrom(c.Pod, testmesh.HBONEPort).String(), netip.AddrPortFrom(c.Pod, testmesh.ServicePort).String(),
 		l.pod.TLS(l.waypoint.SPIFFE))
 	if err != nil {
 		return nil, err
@@ -154,7 +154,7 @@ func (l *Lab) measure(ctx context.Context, s subject.Subject, row Row, cpus []in
 			return nil, err
 		}
 	}
-	setup := subject.Setup{Config: c, Identity: l.waypoint, RootPEM: l.ca.RootPEM, Client: l.network(1), CPUs: cpus}
+	setup := proxyproc.Setup{Config: c, Identity: l.waypoint, RootPEM: l.ca.RootPEM, Client: l.network(1), CPUs: cpus}
 	told, err := l.listen(row, &setup)
 	if err != nil {
 		return nil, err
@@ -174,8 +174,8 @@ func (l *Lab) measure(ctx context.Context, s subject.Subject, row Row, cpus []in
 	}()
 	if shared {
 		// What a request waits for the load is not the proxy's. Without the right to this the figure is worse than it should be.
-		_ = subject.Prefer(true)
-		defer func() { _ = subject.Prefer(false) }()
+		_ = proxyproc.Prefer(true)
+		defer func() { _ = proxyproc.Prefer(false) }()
 	}
 	se := &session{
 		lab: l, cpus: cpus, shared: shared, proxy: proxy, target: target, get: get,
@@ -194,8 +194,8 @@ func (l *Lab) measure(ctx context.Context, s subject.Subject, row Row, cpus []in
 	if err := errors.Join(se.err, b.Err(), told.all(ctx, b.Requests())); err != nil {
 		return nil, err
 	}
-	if se.sample.Memory == (subject.Memory{}) {
-		if se.sample.Memory, err = subject.MemoryOf(proxy.PID()); err != nil {
+	if se.sample.Memory == (proxyproc.Memory{}) {
+		if se.sample.Memory, err = proxyproc.MemoryOf(proxy.PID()); err != nil {
 			return nil, err
 		}
 	}
@@ -217,8 +217,8 @@ func (s *session) profile(kind string, length time.Duration) {
 }
 
 // profile fetches a profile, if that is wanted and can be had.
-func (l *Lab) profile(proxy subject.Proxy, sample *Sample, kind string, length time.Duration) {
-	p, ok := proxy.(subject.Profiler)
+func (l *Lab) profile(proxy proxyproc.Proxy, sample *Sample, kind string, length time.Duration) {
+	p, ok := proxy.(proxyproc.Profiler)
 	if !ok || l.Profiles == "" {
 		return
 	}
@@ -234,10 +234,10 @@ func (l *Lab) profile(proxy subject.Proxy, sample *Sample, kind string, length t
 
 func (s *session) usage() (u usage) {
 	var errs [4]error
-	u.proxy, errs[0] = subject.CPU(s.proxy.PID())
-	u.own, errs[1] = subject.CPUWithEnded(os.Getpid()) // a program that makes the load, too
-	u.busy, errs[2] = subject.Busy(s.cpus)
-	if a, ok := s.proxy.(subject.Allocator); ok {
+	u.proxy, errs[0] = proxyproc.CPU(s.proxy.PID())
+	u.own, errs[1] = proxyproc.CPUWithEnded(os.Getpid()) // a program that makes the load, too
+	u.busy, errs[2] = proxyproc.Busy(s.cpus)
+	if a, ok := s.proxy.(proxyproc.Allocator); ok {
 		u.allocs, errs[3] = a.Allocations()
 	}
 	s.err = errors.Join(append(errs[:], s.err)...)

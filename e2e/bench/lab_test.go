@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
 // Every kind of load works with a real Envoy and gives the figures that its row has; how large they are is no matter here.
@@ -23,7 +23,7 @@ func TestRowsWithEnvoy(t *testing.T) {
 	rows := slices.Concat(http2Rows(), fairnessRows()[:1], tcpRows(), telemetryRows()[:2], wrkRows(), filterRows(), []Row{
 		{Name: "closed", run: closed(2, 5)}, {Name: "open", run: open(2, 5, 200)}, {Name: "churn", run: churn(1, 5)},
 		{Name: "bodies", run: bodies(1, 2, 1<<20)}, {Name: "downloads", run: downloads(2, 5_000_000, 0)}, {Name: "fresh", run: fresh(2)},
-		{Name: "uploads", Policy: mesh.Policy{Method: "POST"}, warm: warmUpload, run: uploads(1, 2, 1<<20)},
+		{Name: "uploads", Policy: testmesh.Policy{Method: "POST"}, warm: warmUpload, run: uploads(1, 2, 1<<20)},
 	})
 	for _, row := range rows {
 		t.Run(row.Name, func(t *testing.T) {
@@ -32,7 +32,7 @@ func TestRowsWithEnvoy(t *testing.T) {
 			var s *Sample
 			err := errNoAnswer
 			for lab.Window = 300 * time.Millisecond; errors.Is(err, errNoAnswer) && lab.Window < 10*time.Second; lab.Window *= 4 { // a busy machine needs longer
-				s, err = lab.Measure(ctx, subject.Envoy(""), row)
+				s, err = lab.Measure(ctx, proxyproc.Envoy(""), row)
 			}
 			if err != nil {
 				t.Fatal(err)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 )
 
 const (
@@ -17,7 +17,7 @@ const (
 )
 
 // MeasureLeaving says how much memory stays after clients with idle tunnels have left, at most a minute later. It belongs to the table of growth.
-func (l *Lab) MeasureLeaving(ctx context.Context, s subject.Subject) (Growth, error) {
+func (l *Lab) MeasureLeaving(ctx context.Context, s proxyproc.Subject) (Growth, error) {
 	g := Growth{What: "idle tunnels: memory retained a minute after they close", Unit: "MB", Sizes: [3]int{99, 990, 9900}}
 	_, err := l.measure(ctx, s, Row{Name: "leaving", run: func(ctx context.Context, s *session) error {
 		// What the first clients take stays, as it should: the code that serves them, and its pools.
@@ -25,7 +25,7 @@ func (l *Lab) MeasureLeaving(ctx context.Context, s subject.Subject) (Growth, er
 			return err
 		}
 		time.Sleep(settle)
-		start, err := subject.MemoryOf(s.proxy.PID())
+		start, err := proxyproc.MemoryOf(s.proxy.PID())
 		if err != nil {
 			return err
 		}
@@ -55,9 +55,9 @@ func (s *session) comeAndGo(ctx context.Context, tunnels int) error {
 }
 
 // stays waits for memory to be given back, and returns how many MB are not.
-func (s *session) stays(ctx context.Context, start subject.Memory) (float64, error) {
+func (s *session) stays(ctx context.Context, start proxyproc.Memory) (float64, error) {
 	for end := time.Now().Add(leavingTime); ; time.Sleep(time.Second) {
-		m, err := subject.MemoryOf(s.proxy.PID())
+		m, err := proxyproc.MemoryOf(s.proxy.PID())
 		if err := errors.Join(err, context.Cause(ctx)); err != nil {
 			return 0, err
 		}

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 )
 
 func sample(row, subject string, cpu, rate float64, resident int64) *Sample {
@@ -41,7 +41,7 @@ func TestMedianOfTwoIsTheirMean(t *testing.T) {
 }
 
 func TestMemoryOfBodiesIsThePeak(t *testing.T) {
-	s := &Sample{GigabitsPerSecond: 1, Memory: subject.Memory{Resident: 1, Peak: 2}}
+	s := &Sample{GigabitsPerSecond: 1, Memory: proxyproc.Memory{Resident: 1, Peak: 2}}
 	if got := memoryFigure(s); got != 2 {
 		t.Errorf("%d", got)
 	}

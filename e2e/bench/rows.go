@@ -8,16 +8,16 @@ import (
 	"strings"
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
 // Row is one kind of load.
 type Row struct {
 	Name   string
 	What   string // for people
-	Policy mesh.Policy
-	Port   mesh.Port
+	Policy testmesh.Policy
+	Port   testmesh.Port
 	// AccessLog and Tracing: the proxy says of each request what happened, on its standard output and to a Zipkin collector.
 	AccessLog, Tracing bool
 	// Sampled is the percentage of requests that have a span; 0: all of them. Silent takes away the metrics, which are on by default.
@@ -36,7 +36,7 @@ type Row struct {
 	warm func(*session, *load.Tunnel) error
 	run  func(context.Context, *session) error
 	// measure takes the whole measurement instead of run, for rows that need another mesh, or more than one proxy.
-	measure func(context.Context, *Lab, subject.Subject, Row) (*Sample, error)
+	measure func(context.Context, *Lab, proxyproc.Subject, Row) (*Sample, error)
 }
 
 // Names of the rows that limits are set for.
@@ -67,7 +67,7 @@ func Rows() []Row {
 		{Name: "bodies-16KiB", What: "closed loop, bodies of 16 KiB, 2 connections × 50 tunnels", Extra: true, run: bodies(2, 50, 16<<10)},
 		{
 			Name: "uploads-1MiB", What: "closed loop, requests with bodies of 1 MiB, 2 connections × 8 tunnels", Extra: true,
-			Policy: mesh.Policy{Method: "POST"}, warm: warmUpload, run: uploads(2, 8, 1<<20),
+			Policy: testmesh.Policy{Method: "POST"}, warm: warmUpload, run: uploads(2, 8, 1<<20),
 		},
 		{Name: "downloads", What: "eight concurrent 150 MB downloads", run: downloads(8, 150_000_000, 0)},
 		{Name: "downloads-slow", What: "eight concurrent 150 MB downloads, each read at 25 MB/s", run: downloads(8, 150_000_000, 25_000_000)},
@@ -78,7 +78,7 @@ func Rows() []Row {
 	for _, n := range []int{1, 100, 1000, 10_000} {
 		rows = append(rows, Row{
 			Name: "policies-" + strconv.Itoa(n), What: fmt.Sprintf("closed loop, 2 × 50, %d policies on method, path and client; the last one matches", n),
-			Policy: mesh.Policy{Count: n, Principal: true}, Extra: n != 1 && n != 10_000, run: closed(2, 50),
+			Policy: testmesh.Policy{Count: n, Principal: true}, Extra: n != 1 && n != 10_000, run: closed(2, 50),
 		})
 	}
 	return slices.Concat(rows, http2Rows(), fairnessRows(), tcpRows(), telemetryRows(), wrkRows(), scalingRows(), serviceRows(), tokenRows(), filterRows(), distanceRows())

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
 // Rows that a limit is set for.
@@ -28,7 +28,7 @@ func distanceRows() []Row {
 	what := fmt.Sprintf("a body of %d MB %%s over a 1 Gbit/s link with a 20 ms round trip, on a new connection", farBody/1_000_000)
 	return []Row{
 		{
-			Name: RowFarUp, What: fmt.Sprintf(what, "from the client"), Short: true, Policy: mesh.Policy{Method: "POST"}, warm: warmUpload,
+			Name: RowFarUp, What: fmt.Sprintf(what, "from the client"), Short: true, Policy: testmesh.Policy{Method: "POST"}, warm: warmUpload,
 			run: overDistance(func(t load.Target) *load.Request { return t.Upload(farBody) }),
 		},
 		{
@@ -45,7 +45,7 @@ func overDistance(request func(load.Target) *load.Request) func(context.Context,
 			return err
 		}
 		pod, direct := s.lab.network(2), s.target
-		direct.Addr, direct.Authority = netip.AddrPortFrom(pod, mesh.HBONEPort).String(), netip.AddrPortFrom(pod, mesh.ServicePort).String()
+		direct.Addr, direct.Authority = netip.AddrPortFrom(pod, testmesh.HBONEPort).String(), netip.AddrPortFrom(pod, testmesh.ServicePort).String()
 		direct.TLS = s.lab.waypoint.TLS(s.lab.pod.SPIFFE) // the pod's node takes connections of the waypoint only
 		s.sample.DirectSeconds, err = s.far(ctx, direct, r)
 		return err

@@ -20,8 +20,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
 // filterRows have a filter that people add to a waypoint themselves. What it costs is the difference from 2x50.
@@ -30,7 +30,7 @@ func filterRows() []Row {
 		{Name: "lua-2x50", What: "like 2x50, with a Lua script that reads one request header and sets another", filter: useLua, run: closed(2, 50)},
 		{
 			Name: "buffer-2x50", What: "like 2x50, with 500-byte POST bodies that pass through the buffer filter",
-			Policy: mesh.Policy{Method: "POST"}, filter: useBuffer, warm: warmBuffer, run: closed(2, 50),
+			Policy: testmesh.Policy{Method: "POST"}, filter: useBuffer, warm: warmBuffer, run: closed(2, 50),
 		},
 		{
 			Name: "ext-proc-2x50", What: "like 2x50, with an external processor (ext_proc) that adds a request header",
@@ -51,7 +51,7 @@ func filterRows() []Row {
 // extension is what a row's filter may change before the proxy starts.
 type extension struct {
 	isEnvoy   bool
-	config    *mesh.Config
+	config    *testmesh.Config
 	target    load.Target
 	request   *load.Request
 	backend   *backend.Server
@@ -68,7 +68,7 @@ func (e *extension) close() {
 // add puts the filter before the router.
 func (e *extension) add(kind string, config map[string]any) {
 	config["@type"] = "type.googleapis.com/envoy.extensions.filters.http." + kind
-	e.config.Edit = func(r *mesh.Resources) {
+	e.config.Edit = func(r *testmesh.Resources) {
 		r.AddFilter("envoy.filters.http.router", map[string]any{"name": "added", "typed_config": config})
 		if e.server != nil {
 			r.AddGRPC("processor", e.processor)
@@ -89,7 +89,7 @@ end`}})
 
 // useWasm takes the plugin of the filter's own tests: x-do is what it reads.
 func useWasm(ctx context.Context, e *extension) error {
-	root, err := subject.Root(ctx)
+	root, err := proxyproc.Root(ctx)
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 )
 
 // tunnels opens tunnels, each with its first request done.
@@ -76,7 +76,7 @@ func idle(conns, each int) func(context.Context, *session) error {
 			return context.Cause(ctx)
 		case <-time.After(settle):
 		}
-		m, err := subject.MemoryOf(s.proxy.PID())
+		m, err := proxyproc.MemoryOf(s.proxy.PID())
 		if err != nil {
 			return err
 		}
@@ -93,7 +93,7 @@ func downloads(n int, size, rate int64) func(context.Context, *session) error {
 		if err != nil {
 			return err
 		}
-		if err := subject.ResetPeak(s.proxy.PID()); err != nil {
+		if err := proxyproc.ResetPeak(s.proxy.PID()); err != nil {
 			return err
 		}
 		r := s.target.Get(fmt.Sprintf("/bytes/%d", size), size)

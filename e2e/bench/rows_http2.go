@@ -6,7 +6,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
 // RowGRPC is the row that a limit is set for.
@@ -17,12 +17,12 @@ func http2Rows() []Row {
 	return []Row{
 		{
 			Name: RowGRPC, Short: true, What: "gRPC unary with messages of 100 bytes, 2 connections × 4 tunnels × 25 streams",
-			Port: mesh.HTTP2, Policy: mesh.Policy{Method: "POST"},
+			Port: testmesh.HTTP2, Policy: testmesh.Policy{Method: "POST"},
 			warm: warmHTTP2(unary, refused("GET")), run: streams(2, 4, 25, unary),
 		},
 		{
 			Name: "http2", What: "GET in HTTP/2 inside the tunnel, 2 connections × 4 tunnels × 25 streams", Extra: true,
-			Port: mesh.HTTP2, warm: warmHTTP2(http2Get, refused("POST")), run: streams(2, 4, 25, http2Get),
+			Port: testmesh.HTTP2, warm: warmHTTP2(http2Get, refused("POST")), run: streams(2, 4, 25, http2Get),
 		},
 	}
 }

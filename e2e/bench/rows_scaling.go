@@ -8,8 +8,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
 // costlyPolicies is a set that takes gowaypoint about 100 µs for one decision. The proxy is then what costs, even where load and
@@ -20,13 +20,13 @@ const costlyPolicies = 1500
 func scalingRows() []Row {
 	return []Row{{
 		Name: RowScaling, What: fmt.Sprintf("closed loop, 1 connection × 99 tunnels, %d path template policies that cannot be indexed", costlyPolicies),
-		Short: true, measure: onTwo, Policy: mesh.Policy{Count: costlyPolicies, Templates: true},
+		Short: true, measure: onTwo, Policy: testmesh.Policy{Count: costlyPolicies, Templates: true},
 		run: func(ctx context.Context, s *session) error {
 			cs, err := s.dial(ctx, 1)
 			if err != nil {
 				return err
 			}
-			r := s.target.Get(mesh.TemplatePath, backend.BodyLength)
+			r := s.target.Get(testmesh.TemplatePath, backend.BodyLength)
 			ts, err := load.Tunnels(ctx, cs, 99, r)
 			if err != nil {
 				return err
@@ -37,7 +37,7 @@ func scalingRows() []Row {
 }
 
 // onTwo runs a row on one processor and then on two, of which one may be the load's. The sample is that of the two.
-func onTwo(ctx context.Context, l *Lab, s subject.Subject, row Row) (*Sample, error) {
+func onTwo(ctx context.Context, l *Lab, s proxyproc.Subject, row Row) (*Sample, error) {
 	one, two, ok := l.processors()
 	if !ok {
 		return nil, &LeftOut{Row: row.Name, Subject: s.Name, Reason: "there is one processor only"}

@@ -6,7 +6,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
 // tcpRows go through a port without HTTP. What they cost is the floor for the rows of HTTP with as many tunnels: the same bytes in the same
@@ -14,7 +14,7 @@ import (
 func tcpRows() []Row {
 	row := func(name, what string, run func(context.Context, *session) error) Row {
 		return Row{
-			Name: name, What: "TCP echo with 500-byte messages, " + what, Port: mesh.TCP, Policy: mesh.Policy{Principal: true},
+			Name: name, What: "TCP echo with 500-byte messages, " + what, Port: testmesh.TCP, Policy: testmesh.Policy{Principal: true},
 			warm: warmTCP, run: run,
 		}
 	}

@@ -7,9 +7,9 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
 	"github.com/gowaypoint/gowaypoint/e2e/bench/sink"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
 // telemetryRows have on what is off by default, or on for one request in a hundred.
@@ -42,7 +42,7 @@ type told struct {
 }
 
 // listen starts what a row needs, and tells the proxy of it.
-func (l *Lab) listen(row Row, setup *subject.Setup) (*told, error) {
+func (l *Lab) listen(row Row, setup *proxyproc.Setup) (*told, error) {
 	var t told
 	var err error
 	if row.AccessLog {
@@ -53,7 +53,7 @@ func (l *Lab) listen(row Row, setup *subject.Setup) (*told, error) {
 	}
 	if row.Tracing {
 		collector := l.network(4)
-		if t.spans, err = sink.NewSpans(netip.AddrPortFrom(collector, mesh.CollectorPort).String()); err != nil {
+		if t.spans, err = sink.NewSpans(netip.AddrPortFrom(collector, testmesh.CollectorPort).String()); err != nil {
 			t.close()
 			return nil, err
 		}

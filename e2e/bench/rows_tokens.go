@@ -18,7 +18,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
 // RowTokens has a RequestAuthentication, and one user.
@@ -37,7 +37,7 @@ const claims = `{"iss":"https://login.example","sub":"2f9d4c1e-8f5e-4c39-9a44-0b
 
 // useTokens makes an issuer: the service's chain gets the filter that istiod makes of a RequestAuthentication with its keys, and
 // get a token of it.
-func useTokens(config *mesh.Config, get *load.Request) error {
+func useTokens(config *testmesh.Config, get *load.Request) error {
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	if err != nil {
 		return err
@@ -63,7 +63,7 @@ func useTokens(config *mesh.Config, get *load.Request) error {
 	if err != nil {
 		return err
 	}
-	config.Edit = func(r *mesh.Resources) { r.AddFilter("envoy.filters.http.rbac", filter) }
+	config.Edit = func(r *testmesh.Resources) { r.AddFilter("envoy.filters.http.rbac", filter) }
 	get.AddField("authorization: Bearer " + token)
 	return nil
 }

@@ -8,7 +8,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
-	"github.com/gowaypoint/gowaypoint/e2e/ztunnel"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/ztunnel"
 )
 
 // wrkRows are loaded by wrk. With a real ztunnel in the variable GOWAYPOINT_LAB_ZTUNNEL, and as root, that is what carries its connections.

@@ -15,8 +15,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 )
@@ -40,7 +40,7 @@ func serviceRows() []Row {
 		rows = append(rows, Row{
 			Name: "services-" + strconv.Itoa(n), What: fmt.Sprintf("configuration of %d services: time to ready, memory, one change", n),
 			Extra: n != 10_000,
-			measure: func(ctx context.Context, l *Lab, s subject.Subject, row Row) (*Sample, error) {
+			measure: func(ctx context.Context, l *Lab, s proxyproc.Subject, row Row) (*Sample, error) {
 				return l.measureServices(ctx, s, row, n)
 			},
 		})
@@ -57,15 +57,15 @@ const (
 // scale is one measurement of many services.
 type scale struct {
 	lab     *Lab
-	many    *mesh.Many
-	control *mesh.ControlPlane
+	many    *testmesh.Many
+	control *testmesh.ControlPlane
 	pods    [2]netip.Addr // of services that are asked; the others' are nowhere
 	nodes   [2]*backend.Server
 	count   int
 	client  load.Target
 }
 
-func (l *Lab) measureServices(ctx context.Context, s subject.Subject, row Row, n int) (sample *Sample, err error) {
+func (l *Lab) measureServices(ctx context.Context, s proxyproc.Subject, row Row, n int) (sample *Sample, err error) {
 	if !s.Discovers {
 		return nil, &LeftOut{Row: row.Name, Subject: s.Name, Reason: "it has no control plane"}
 	}
@@ -73,19 +73,19 @@ func (l *Lab) measureServices(ctx context.Context, s subject.Subject, row Row, n
 	defer cancel()
 	sc := &scale{lab: l, count: n, pods: [2]netip.Addr{l.network(2), l.network(4)}}
 	for i, pod := range sc.pods {
-		sc.nodes[i], err = backend.Start(netip.AddrPortFrom(pod, mesh.HBONEPort).String(), netip.AddrPortFrom(pod, mesh.ServicePort).String(),
+		sc.nodes[i], err = backend.Start(netip.AddrPortFrom(pod, testmesh.HBONEPort).String(), netip.AddrPortFrom(pod, testmesh.ServicePort).String(),
 			l.pod.TLS(l.waypoint.SPIFFE))
 		if err != nil {
 			return nil, err
 		}
 		defer sc.nodes[i].Close()
 	}
-	config := mesh.Config{Listen: l.network(3), Pod: sc.pods[0], VIP: mesh.ServiceVIP(0), Policy: row.Policy}
-	sc.many, err = mesh.Services{Config: config, Count: n, Pod: sc.pod, Vanilla: s.Vanilla}.Resources()
+	config := testmesh.Config{Listen: l.network(3), Pod: sc.pods[0], VIP: testmesh.ServiceVIP(0), Policy: row.Policy}
+	sc.many, err = testmesh.Services{Config: config, Count: n, Pod: sc.pod, Vanilla: s.Vanilla}.Resources()
 	if err != nil {
 		return nil, err
 	}
-	sc.control, err = sc.many.ControlPlane(mesh.Workload{Name: "client-1", Address: l.network(1), Account: "client", Canonical: "client"})
+	sc.control, err = sc.many.ControlPlane(testmesh.Workload{Name: "client-1", Address: l.network(1), Account: "client", Canonical: "client"})
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +94,7 @@ func (l *Lab) measureServices(ctx context.Context, s subject.Subject, row Row, n
 
 	runtime.GC() // the set-up's garbage is not the proxy's
 	began := time.Now()
-	proxy, err := s.Start(ctx, subject.Setup{
+	proxy, err := s.Start(ctx, proxyproc.Setup{
 		Config: config, Identity: l.waypoint, RootPEM: l.ca.RootPEM, Client: l.network(1), CPUs: l.ProxyCPUs, Control: sc.control,
 	})
 	if err != nil {
@@ -124,17 +124,17 @@ func (sc *scale) pod(i int) netip.Addr {
 
 func (sc *scale) target(i int) load.Target {
 	t := sc.client
-	t.Authority = netip.AddrPortFrom(mesh.ServiceVIP(i), mesh.ServicePort).String()
-	t.Service = mesh.ServiceName(i) + ":8080"
+	t.Authority = netip.AddrPortFrom(testmesh.ServiceVIP(i), testmesh.ServicePort).String()
+	t.Service = testmesh.ServiceName(i) + ":8080"
 	return t
 }
 
-func (sc *scale) run(ctx context.Context, proxy subject.Proxy, sample *Sample, began time.Time) error {
+func (sc *scale) run(ctx context.Context, proxy proxyproc.Proxy, sample *Sample, began time.Time) error {
 	if err := sc.answers(ctx, sc.count-1); err != nil {
 		return err
 	}
 	sample.ReadySeconds = time.Since(began).Seconds()
-	used, err := subject.CPU(proxy.PID())
+	used, err := proxyproc.CPU(proxy.PID())
 	if err != nil {
 		return err
 	}
@@ -147,7 +147,7 @@ func (sc *scale) run(ctx context.Context, proxy subject.Proxy, sample *Sample, b
 		return context.Cause(ctx)
 	case <-time.After(settle):
 	}
-	if sample.Memory, err = subject.MemoryOf(proxy.PID()); err != nil {
+	if sample.Memory, err = proxyproc.MemoryOf(proxy.PID()); err != nil {
 		return err
 	}
 	sc.lab.profile(proxy, sample, "heap", 0)

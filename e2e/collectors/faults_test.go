@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/e2e/claim"
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
 )
 
 // patient are providers that wait for a minute: longer than any test, so that a request which waited for its collector would show.
@@ -54,10 +54,10 @@ func (f fates) since(earlier fates) fates {
 func TestCollectorFaults(t *testing.T) {
 	t.Parallel()
 	places := map[string]*process{}
-	images, telemetry := map[string]fake.Image{"otlp-tls": forward(claim.Address(t)), "als": forward(claim.Address(t))}, ""
+	images, telemetry := map[string]fake.Image{"otlp-tls": forward(portalloc.Address(t)), "als": forward(portalloc.Address(t))}, ""
 	speaks := []string{"zipkin", "grpc", "http"}
 	for i, kind := range speaks {
-		p := &process{speaks: kind, address: claim.Address(t), spans: map[string]bool{}}
+		p := &process{speaks: kind, address: portalloc.Address(t), spans: map[string]bool{}}
 		places[kind] = p
 		images[map[string]string{"zipkin": "zipkin", "grpc": "otlp-grpc", "http": "otlp-http"}[kind]] = forward(p.address)
 		name := "app-" + kind

@@ -30,8 +30,8 @@ import (
 	"go.opentelemetry.io/collector/receiver/otlpreceiver"
 	"google.golang.org/grpc"
 
-	"github.com/gowaypoint/gowaypoint/e2e/claim"
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
 )
 
 // collector is an OpenTelemetry collector: its receivers, with sinks behind them.
@@ -47,7 +47,7 @@ type object = map[string]any
 // startCollector starts the receivers on free ports.
 func startCollector(t *testing.T) *collector {
 	t.Helper()
-	c := &collector{zipkin: claim.Address(t), otlpGRPC: claim.Address(t), otlpHTTP: claim.Address(t), otlpTLS: claim.Address(t)}
+	c := &collector{zipkin: portalloc.Address(t), otlpGRPC: portalloc.Address(t), otlpHTTP: portalloc.Address(t), otlpTLS: portalloc.Address(t)}
 	cert, key := serverCertificate(t)
 	c.run(t, zipkinreceiver.NewFactory(), object{"endpoint": c.zipkin})
 	c.run(t, otlpreceiver.NewFactory(), object{"protocols": object{"grpc": object{"endpoint": c.otlpGRPC}, "http": object{"endpoint": c.otlpHTTP}}})

@@ -12,8 +12,8 @@ import (
 
 	"go.opentelemetry.io/collector/receiver/otlpreceiver"
 
-	"github.com/gowaypoint/gowaypoint/e2e/claim"
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
 )
 
 // logsOverHTTP has the waypoint log requests to echo-v2 to the collector's HTTP port, which no extension provider can say.
@@ -59,7 +59,7 @@ spec:
 // It gets the log entry and the span of each request, over gRPC and over HTTP, and the metrics say that nothing was lost.
 func TestCollectorRestarts(t *testing.T) {
 	t.Parallel()
-	byGRPC, byHTTP := claim.Address(t), claim.Address(t)
+	byGRPC, byHTTP := portalloc.Address(t), portalloc.Address(t)
 	m, _, _ := mesh(t, logsOverGRPC+logsOverHTTP+tracing("echo-v1", "otel-grpc")+tracing("echo-v2", "otel-http"), map[string]fake.Image{
 		"otlp-grpc": forward(byGRPC), "otlp-http": forward(byHTTP),
 	})

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
-	"github.com/gowaypoint/gowaypoint/e2e/zipkin"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/zipkin"
 )
 
 // shown is a span as Zipkin's API shows it.

@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/e2e/peer"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
 // Client returns the pod of that name as one that sends.
@@ -25,7 +25,7 @@ func (m *Mesh) Client(name string) *Pod {
 	id, err := m.ca.Issue(p.Namespace, p.Account)
 	must(m.T, err)
 	cfg := id.TLS("spiffe://cluster.local/ns/default/sa/waypoint")
-	p.client = &peer.Pool{Dial: func() (net.Conn, error) {
+	p.client = &hbonepeer.Pool{Dial: func() (net.Conn, error) {
 		d := tls.Dialer{NetDialer: &net.Dialer{LocalAddr: loopback(p.IP), Timeout: 30 * time.Second}, Config: cfg}
 		return d.Dial("tcp", *m.addr.Load())
 	}}
@@ -44,12 +44,12 @@ func (p *Pod) Tunnel(_ context.Context, authority string) (net.Conn, error) {
 		return nil, err
 	}
 	p.Heard.Store(s.Field("baggage"))
-	return peer.Tunnel{Stream: s}, nil
+	return hbonepeer.Tunnel{Stream: s}, nil
 }
 
 // HTTP returns a client whose connections are tunnels to authority. h2 is prior knowledge.
 func (p *Pod) HTTP(authority string, h2 bool) *http.Client {
-	c := peer.HTTP(func(ctx context.Context) (net.Conn, error) { return p.Tunnel(ctx, authority) }, h2)
+	c := hbonepeer.HTTP(func(ctx context.Context) (net.Conn, error) { return p.Tunnel(ctx, authority) }, h2)
 	p.m.T.Cleanup(c.CloseIdleConnections)
 	return c
 }

@@ -18,8 +18,8 @@ import (
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
-	"github.com/gowaypoint/gowaypoint/e2e/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -30,8 +30,8 @@ import (
 type realEnvoy struct {
 	m       *Mesh
 	process *envoy.Process
-	control *mesh.ControlPlane
-	id      *mesh.Identity
+	control *testmesh.ControlPlane
+	id      *testmesh.Identity
 	dns     string
 }
 
@@ -44,10 +44,10 @@ func (m *Mesh) startEnvoy(dns string) {
 	e := &realEnvoy{m: m, id: id, dns: dns}
 	all, err := e.resources()
 	must(t, err)
-	e.control, err = mesh.NewControlPlane(&mesh.Resources{}, nil, all...)
+	e.control, err = testmesh.NewControlPlane(&testmesh.Resources{}, nil, all...)
 	must(t, err)
 	t.Cleanup(e.control.Close)
-	bootstrap, err := mesh.EnvoyADS(e.control.Address(), id)
+	bootstrap, err := testmesh.EnvoyADS(e.control.Address(), id)
 	must(t, err)
 	bootstrap, err = e.complete(bootstrap)
 	must(t, err)
@@ -118,7 +118,7 @@ func (e *realEnvoy) settle() {
 
 // resources are those of our Server, in the form that a stock Envoy takes.
 func (e *realEnvoy) resources() ([]*discoveryv3.Resource, error) {
-	r := &mesh.Resources{}
+	r := &testmesh.Resources{}
 	var err error
 	for url, list := range map[string]*[]map[string]any{xdsclient.TypeListener: &r.Listeners, xdsclient.TypeCluster: &r.Clusters, xdsclient.TypeEndpoint: &r.Endpoints} {
 		if *list, err = e.m.resources(url); err != nil {
@@ -203,7 +203,7 @@ func (m *Mesh) resources(url string) (out []map[string]any, err error) {
 }
 
 // secret answers as Istio's agent and istiod do together; nil: there is none of that name.
-func (m *Mesh) secret(name string, id *mesh.Identity) (*tlsv3.Secret, error) {
+func (m *Mesh) secret(name string, id *testmesh.Identity) (*tlsv3.Secret, error) {
 	inline := func(b []byte) *corev3.DataSource {
 		return &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: b}}
 	}

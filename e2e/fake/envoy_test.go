@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/gowaypoint/gowaypoint/e2e/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
 )
 
 // envChosen names the fixtures that a real Envoy carries out, as a regular expression; empty: all.

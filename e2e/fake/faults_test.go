@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -40,7 +40,7 @@ func TestMeshOfFaults(t *testing.T) {
 	}
 	m := &Mesh{T: t, Pods: map[string]*Pod{}, hosts: map[string]string{}}
 	var err error
-	m.ca, err = mesh.NewCA()
+	m.ca, err = testmesh.NewCA()
 	must(t, err)
 	objects := &manifests{}
 	_, err = objects.parse(read("mesh.yaml"))

@@ -14,16 +14,16 @@ import (
 
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
-	"github.com/gowaypoint/gowaypoint/e2e/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
 // Every field of AuthorizationPolicy, with every kind of value: a real istiod makes configuration of it, and both a real Envoy and our waypoint decide as
 // `waypoint conformance` expects.
 func TestMatrix(t *testing.T) {
-	binary, err := subject.Built(t.Context(), t.TempDir())
+	binary, err := proxyproc.Built(t.Context(), t.TempDir())
 	must(t, err)
 	written, err := exec.CommandContext(t.Context(), binary, "conformance", "matrix", "-n", "default").Output() //nolint:gosec // ours
 	must(t, err)
@@ -35,7 +35,7 @@ func TestMatrix(t *testing.T) {
 	m := Start(t, Options{Manifests: matrix})
 
 	const address = "127.19.200.1"
-	r := &mesh.Resources{}
+	r := &testmesh.Resources{}
 	for url, list := range map[string]any{xdsclient.TypeCluster: &r.Clusters, xdsclient.TypeEndpoint: &r.Endpoints, xdsclient.TypeListener: &r.Listeners} {
 		var all []json.RawMessage
 		for _, e := range m.Server.XDS().Snapshot(url).Entries {
@@ -51,7 +51,7 @@ func TestMatrix(t *testing.T) {
 	}
 	id, err := m.ca.Issue("default", "waypoint")
 	must(t, err)
-	bootstrap, err := mesh.Envoy(r, id)
+	bootstrap, err := testmesh.Envoy(r, id)
 	must(t, err)
 	theirs, err := envoy.Start(t.Context(), envoy.Config{Bootstrap: bootstrap, LogLevel: "error"})
 	must(t, err)

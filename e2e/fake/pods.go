@@ -12,7 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"github.com/gowaypoint/gowaypoint/e2e/peer"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
 // Pod is a pod of the manifests: a client, a server or both.
@@ -29,7 +29,7 @@ type Pod struct {
 	Heard   atomic.Value // string
 
 	m      *Mesh
-	client *peer.Pool
+	client *hbonepeer.Pool
 	apps   map[string]net.Listener // by the address that leads there
 	dead   bool                    // its node is
 }

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	matcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
@@ -61,11 +61,11 @@ func TestServicesOfTheBenchmarkAreIstiods(t *testing.T) {
 	pod := func(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 244, 5, byte(i + 1)}) }
 	var b strings.Builder
 	for i := range n {
-		fmt.Fprintf(&b, benchService, mesh.ServiceName(i), mesh.ServiceVIP(i), pod(i))
+		fmt.Fprintf(&b, benchService, testmesh.ServiceName(i), testmesh.ServiceVIP(i), pod(i))
 	}
 	m := Start(t, Options{Manifests: b.String() + benchPolicy})
-	many, err := mesh.Services{
-		Config: mesh.Config{Listen: pod(0), Pod: pod(0), VIP: mesh.ServiceVIP(0)}, Count: n, Pod: pod,
+	many, err := testmesh.Services{
+		Config: testmesh.Config{Listen: pod(0), Pod: pod(0), VIP: testmesh.ServiceVIP(0)}, Count: n, Pod: pod,
 	}.Resources()
 	must(t, err)
 	l, err := many.Listener(n)
@@ -85,7 +85,7 @@ func TestServicesOfTheBenchmarkAreIstiods(t *testing.T) {
 	for i := range n {
 		c, r := ours.GetFilterChains()[i], ipRanges(t, ours)[i]
 		equal(t, "chain "+c.GetName(), inWords(t, withoutNode(t, c)), chains[c.GetName()])
-		equal(t, "range of "+c.GetName(), inWords(t, r), ranges[mesh.ServiceVIP(i).String()])
+		equal(t, "range of "+c.GetName(), inWords(t, r), ranges[testmesh.ServiceVIP(i).String()])
 
 		cluster := many.Cluster(i)
 		equal(t, "cluster "+cluster.GetName(), inWords(t, unpacked(t, cluster.GetResource(), &clusterv3.Cluster{})),

@@ -10,18 +10,18 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
-	"github.com/gowaypoint/gowaypoint/e2e/claim"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 )
 
 // Clients take more connections than the waypoint may have files open. Those that are too many are refused; the pod goes on answering its admin port
 // and probes, the log names the limit, and it serves again when clients leave.
 func TestNoDescriptorsLeft(t *testing.T) {
-	binary, err := subject.Built(t.Context(), t.TempDir())
+	binary, err := proxyproc.Built(t.Context(), t.TempDir())
 	must(t, err)
 	few := filepath.Join(t.TempDir(), "waypoint")
 	must(t, os.WriteFile(few, []byte("#!/bin/sh\nulimit -n 160\nexec "+binary+" \"$@\"\n"), 0o700))
-	network := claim.Network(t)
+	network := portalloc.Network(t)
 	proxy := start(t, few, network, nil)
 
 	var clients []net.Conn

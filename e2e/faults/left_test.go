@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 )
 
 // holdings are what a waypoint holds.
@@ -34,11 +34,11 @@ func (s *surroundings) holds() (h holdings, err error) {
 	}
 	h.descriptors, h.stacks = len(fds), map[string]int{}
 	for range 2 { // what a pool holds survives one collection
-		if h.memory, err = s.proxy.(subject.User).InUse(); err != nil {
+		if h.memory, err = s.proxy.(proxyproc.User).InUse(); err != nil {
 			return h, err
 		}
 	}
-	text, err := s.proxy.(subject.Profiler).Profile("goroutine?debug=1", 0)
+	text, err := s.proxy.(proxyproc.Profiler).Profile("goroutine?debug=1", 0)
 	if err != nil {
 		return h, err
 	}

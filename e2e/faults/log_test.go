@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
-	"github.com/gowaypoint/gowaypoint/e2e/claim"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 )
 
 // A node's log agent hangs, and the pipe that is the waypoint's standard output is full. The waypoint starts, takes its configuration,
@@ -22,12 +22,12 @@ func TestNobodyReadsTheLog(t *testing.T) {
 	defer func() { _, _ = reader.Close(), writer.Close() }()
 	fill(t, writer)
 
-	binary, err := subject.Built(t.Context(), t.TempDir())
+	binary, err := proxyproc.Built(t.Context(), t.TempDir())
 	must(t, err)
-	proxy := start(t, binary, claim.Network(t), writer)
+	proxy := start(t, binary, portalloc.Network(t), writer)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
-	if err := proxy.(subject.Ender).End(ctx); err != nil {
+	if err := proxy.(proxyproc.Ender).End(ctx); err != nil {
 		t.Errorf("after SIGTERM: %v", err)
 	}
 }

@@ -6,21 +6,21 @@ import (
 	"os"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
 // start runs a waypoint on network.3, with one service whose pod is network.2, and returns when it is ready. Its standard output goes to stdout, or
 // nil: to its log.
-func start(t *testing.T, binary, network string, stdout *os.File) subject.Proxy {
+func start(t *testing.T, binary, network string, stdout *os.File) proxyproc.Proxy {
 	t.Helper()
-	ca, err := mesh.NewCA()
+	ca, err := testmesh.NewCA()
 	must(t, err)
 	id, err := ca.Issue("default", "waypoint")
 	must(t, err)
-	proxy, err := subject.Waypoint(binary).Start(t.Context(), subject.Setup{
-		Config: mesh.Config{
-			Listen: netip.MustParseAddr(network + ".3"), VIP: netip.MustParseAddr("10.96.0.1"), Pod: netip.MustParseAddr(network + ".2"), Port: mesh.HTTP,
+	proxy, err := proxyproc.Waypoint(binary).Start(t.Context(), proxyproc.Setup{
+		Config: testmesh.Config{
+			Listen: netip.MustParseAddr(network + ".3"), VIP: netip.MustParseAddr("10.96.0.1"), Pod: netip.MustParseAddr(network + ".2"), Port: testmesh.HTTP,
 		},
 		Identity: id, RootPEM: ca.RootPEM, Client: netip.MustParseAddr(network + ".1"), Stdout: stdout, LogLevel: "debug",
 	})

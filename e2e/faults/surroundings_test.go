@@ -20,9 +20,9 @@ import (
 	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
 	"google.golang.org/grpc"
 
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
-	"github.com/gowaypoint/gowaypoint/e2e/claim"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
 )
 
@@ -52,11 +52,11 @@ var ownLine = regexp.MustCompile(`(?m)^(time=|panic|fatal|goroutine).*$`)
 // surroundings are a mesh with one waypoint. Whoever the waypoint speaks to is behind a relay.
 type surroundings struct {
 	t         *testing.T
-	ca        *mesh.CA
+	ca        *testmesh.CA
 	address   string // of the waypoint's HBONE port
-	resources *mesh.Resources
-	control   *mesh.ControlPlane
-	proxy     subject.Proxy
+	resources *testmesh.Resources
+	control   *testmesh.ControlPlane
+	proxy     proxyproc.Proxy
 	pods      map[string]*relay // by name
 	istiod    *relay            // its discovery service
 	certs     *relay            // its CA
@@ -76,13 +76,13 @@ type options struct {
 
 func surround(t *testing.T, o options) *surroundings {
 	t.Helper()
-	ca, err := mesh.NewCA()
+	ca, err := testmesh.NewCA()
 	must(t, err)
 	network := newNetwork()
 	s := &surroundings{t: t, ca: ca, address: network + ".200:15008", pods: map[string]*relay{}}
-	s.resources = &mesh.Resources{}
+	s.resources = &testmesh.Resources{}
 	must(t, json.Unmarshal([]byte(strings.NewReplacer(append(o.replace, "10.62.0.", network+".", "0.0.0.0", network+".200")...).Replace(configured)), s.resources))
-	s.control, err = mesh.NewControlPlane(s.resources, nil)
+	s.control, err = testmesh.NewControlPlane(s.resources, nil)
 	must(t, err)
 	t.Cleanup(s.control.Close)
 	s.istiod = s.relayLocal(toAddress(s.control.Address()))
@@ -94,7 +94,7 @@ func surround(t *testing.T, o options) *surroundings {
 	if o.before != nil {
 		o.before(s)
 	}
-	setup := subject.Setup{RootPEM: ca.RootPEM, Control: s.control, Discovery: s.istiod.addr, Stdout: o.stdout, LogLevel: "info", Env: o.env}
+	setup := proxyproc.Setup{RootPEM: ca.RootPEM, Control: s.control, Discovery: s.istiod.addr, Stdout: o.stdout, LogLevel: "info", Env: o.env}
 	if o.asksCA {
 		_, port, err := net.SplitHostPort(s.certs.addr)
 		must(t, err)
@@ -103,12 +103,12 @@ func surround(t *testing.T, o options) *surroundings {
 		setup.Identity, err = ca.Issue("default", "waypoint")
 		must(t, err)
 	}
-	binary, err := subject.Built(t.Context(), t.TempDir())
+	binary, err := proxyproc.Built(t.Context(), t.TempDir())
 	must(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	began := time.Now()
-	s.proxy, err = subject.Waypoint(binary).Start(ctx, setup)
+	s.proxy, err = proxyproc.Waypoint(binary).Start(ctx, setup)
 	must(t, err)
 	if o.before == nil {
 		machine.started(time.Since(began))
@@ -142,7 +142,7 @@ func (s *surroundings) relay(addr string, to func() (net.Conn, error)) *relay {
 // relayLocal listens on a port that stays free for it while nobody listens there.
 func (s *surroundings) relayLocal(to func() (net.Conn, error)) *relay {
 	s.t.Helper()
-	ports, err := claim.Ports(1)
+	ports, err := portalloc.Ports(1)
 	must(s.t, err)
 	return s.relay(fmt.Sprint("127.0.0.1:", ports[0]), to)
 }

@@ -27,8 +27,8 @@ import (
 	"sigs.k8s.io/gateway-api/conformance/utils/suite"
 	"sigs.k8s.io/yaml"
 
-	"github.com/gowaypoint/gowaypoint/e2e/envoy"
 	"github.com/gowaypoint/gowaypoint/e2e/gatewayapi/images"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
 	"github.com/gowaypoint/gowaypoint/e2e/lab"
 )
 

@@ -20,9 +20,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
 
+	"github.com/gowaypoint/gowaypoint/e2e/internal/ztunnel"
 	"github.com/gowaypoint/gowaypoint/e2e/lab/runner"
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
-	"github.com/gowaypoint/gowaypoint/e2e/ztunnel"
 )
 
 // Labels and annotations of ambient mode.

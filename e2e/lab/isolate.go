@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/gowaypoint/gowaypoint/e2e/ztunnel"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/ztunnel"
 )
 
 // What the outer process tells the inner one.

@@ -12,9 +12,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"github.com/gowaypoint/gowaypoint/e2e/internal/ztunnel"
 	"github.com/gowaypoint/gowaypoint/e2e/lab/runner"
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
-	"github.com/gowaypoint/gowaypoint/e2e/ztunnel"
 )
 
 // startZtunnel starts the real ztunnel of a pod.

@@ -16,8 +16,8 @@ import (
 
 	istiolog "istio.io/istio/pkg/log"
 
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 )
 
 func TestMain(m *testing.M) {
@@ -45,7 +45,7 @@ type workspace struct {
 
 func newWorkspace(t *testing.T) *workspace {
 	t.Helper()
-	binary, err := subject.Built(t.Context(), t.TempDir())
+	binary, err := proxyproc.Built(t.Context(), t.TempDir())
 	must(t, err)
 	return &workspace{t: t, dir: t.TempDir(), binary: binary}
 }

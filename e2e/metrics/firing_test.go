@@ -25,8 +25,8 @@ import (
 	"github.com/prometheus/prometheus/storage"
 	"github.com/prometheus/prometheus/tsdb"
 
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
@@ -89,7 +89,7 @@ extensionProviders:
   envoyExtAuthzHttp: {service: authz.default.svc.cluster.local, port: 9000, timeout: 10s}
 - name: full
   envoyFileAccessLog: {path: /dev/full}`})
-	ca, err := mesh.NewCA() // another one than the mesh's
+	ca, err := testmesh.NewCA() // another one than the mesh's
 	must(t, err)
 	stranger, err := ca.Issue("default", "waypoint")
 	must(t, err)

@@ -16,10 +16,10 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/gowaypoint/gowaypoint/e2e/beside"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 )
 
-func TestMain(m *testing.M) { beside.Main(m) }
+func TestMain(m *testing.M) { sidebyside.Main(m) }
 
 type object = map[string]any
 
@@ -71,7 +71,7 @@ type backends struct {
 	received map[string]int // by backend name and path, such as "b/mirror"
 }
 
-func startBackends(t *testing.T, s *beside.Side) *backends {
+func startBackends(t *testing.T, s *sidebyside.Side) *backends {
 	b := &backends{addresses: map[rune]netip.AddrPort{}, received: map[string]int{}}
 	for _, name := range backendNames {
 		l := s.Listen()

@@ -16,8 +16,8 @@ import (
 	_ "github.com/envoyproxy/go-control-plane/envoy/config/trace/v3"
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/file/v3"
 
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
-	"github.com/gowaypoint/gowaypoint/e2e/beside"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
 const (
@@ -45,9 +45,9 @@ func TestHTTP(t *testing.T) {
 	t.Parallel()
 	servers := map[string]*backends{}
 	var editing sync.Mutex // The proxies are configured concurrently.
-	lab := beside.Start(t, beside.Options{
-		Serve: func(*beside.Side, *beside.Conn) {},
-		Edit: func(s *beside.Side, r *mesh.Resources) {
+	lab := sidebyside.Start(t, sidebyside.Options{
+		Serve: func(*sidebyside.Side, *sidebyside.Conn) {},
+		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
 			b := startBackends(t, s)
 			editing.Lock()
 			servers[s.Name] = b
@@ -59,7 +59,7 @@ func TestHTTP(t *testing.T) {
 
 	t.Run("cases", func(t *testing.T) {
 		for _, c := range cases() {
-			lab.Each(func(s *beside.Side) {
+			lab.Each(func(s *sidebyside.Side) {
 				t.Run(c.name+"/"+s.Name, func(t *testing.T) {
 					t.Parallel()
 					c.run(t, s)
@@ -69,15 +69,15 @@ func TestHTTP(t *testing.T) {
 	})
 	t.Run("slow start", func(t *testing.T) {
 		time.Sleep(time.Until(warm)) // Until then, the first endpoint is in slow start too.
-		lab.Each(func(s *beside.Side) { testSlowStart(t, s, servers[s.Name]) })
+		lab.Each(func(s *sidebyside.Side) { testSlowStart(t, s, servers[s.Name]) })
 	})
 	t.Run("mirrored requests", func(t *testing.T) {
-		lab.Each(func(s *beside.Side) {
+		lab.Each(func(s *sidebyside.Side) {
 			checkEventually(t, s, mirroredPercent, func() int { return servers[s.Name].count("b/mirror") })
 		})
 	})
 	t.Run("access log", func(t *testing.T) {
-		lab.Each(func(s *beside.Side) {
+		lab.Each(func(s *sidebyside.Side) {
 			s.Stop() // Envoy flushes its log when it exits.
 			text, err := os.ReadFile(filepath.Join(s.Dir, "access.log"))
 			if err != nil {
@@ -90,7 +90,7 @@ func TestHTTP(t *testing.T) {
 }
 
 // configure adds the routes and clusters of all cases.
-func configure(s *beside.Side, r *mesh.Resources, b *backends) {
+func configure(s *sidebyside.Side, r *testmesh.Resources, b *backends) {
 	var routes []any
 	addRoute := func(name string, fields, actionFields object) {
 		action := object{"cluster": name, "timeout": "0s"}
@@ -121,7 +121,7 @@ func configure(s *beside.Side, r *mesh.Resources, b *backends) {
 		addRoute(c.name, nil, nil)
 	}
 
-	hcm := beside.Manager(r)
+	hcm := sidebyside.Manager(r)
 	hcm["http_filters"] = slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool {
 		return f.(object)["name"] == "envoy.filters.http.rbac"
 	})
@@ -150,8 +150,8 @@ func configure(s *beside.Side, r *mesh.Resources, b *backends) {
 
 // run sends one request at a time, so that only the busy ones are active when the
 // proxy picks an endpoint.
-func (c *testCase) run(t *testing.T, s *beside.Side) {
-	client := s.Client().HTTP(beside.Authority, false)
+func (c *testCase) run(t *testing.T, s *sidebyside.Side) {
+	client := s.Client().HTTP(sidebyside.Authority, false)
 	client.Timeout = 0 // The busy requests stay open until the test ends.
 	for backend, n := range c.busy {
 		for held, tries := 0, 0; held < n; tries++ {
@@ -175,8 +175,8 @@ func (c *testCase) run(t *testing.T, s *beside.Side) {
 	check(t, s.Name, counts, c.want)
 }
 
-func testSlowStart(t *testing.T, s *beside.Side, b *backends) {
-	client := s.Client().HTTP(beside.Authority, false)
+func testSlowStart(t *testing.T, s *sidebyside.Side, b *backends) {
+	client := s.Client().HTTP(sidebyside.Authority, false)
 	for _, c := range slowStartCases {
 		// A slow machine gets fewer samples and a wider tolerance.
 		deadline := time.Now().Add(slowStartWindow * 9 / 10)
@@ -197,13 +197,13 @@ func testSlowStart(t *testing.T, s *beside.Side, b *backends) {
 }
 
 // checkCount checks that n of one case's requests is the given percentage.
-func checkCount(t *testing.T, s *beside.Side, percentage float64, n int) {
+func checkCount(t *testing.T, s *sidebyside.Side, percentage float64, n int) {
 	t.Helper()
 	check(t, s.Name, map[string]int{"yes": n, "no": samples - n}, shares{"yes": percentage / 100, "no": 1 - percentage/100})
 }
 
 // checkEventually is like checkCount for events that can follow the response.
-func checkEventually(t *testing.T, s *beside.Side, percentage float64, count func() int) {
+func checkEventually(t *testing.T, s *sidebyside.Side, percentage float64, count func() int) {
 	t.Helper()
 	least := (percentage/100 - tolerance(percentage/100, samples)) * samples
 	for deadline := time.Now().Add(30 * time.Second); float64(count()) < least && time.Now().Before(deadline); {
@@ -215,10 +215,10 @@ func checkEventually(t *testing.T, s *beside.Side, percentage float64, count fun
 // TestTCP covers the weights of a TCPRoute and of the endpoints behind it.
 func TestTCP(t *testing.T) {
 	t.Parallel()
-	lab := beside.Start(t, beside.Options{
-		Port:  mesh.TCP,
-		Serve: func(*beside.Side, *beside.Conn) {},
-		Edit: func(s *beside.Side, r *mesh.Resources) {
+	lab := sidebyside.Start(t, sidebyside.Options{
+		Port:  testmesh.TCP,
+		Serve: func(*sidebyside.Side, *sidebyside.Conn) {},
+		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
 			b := startBackends(t, s)
 			r.Clusters = append(r.Clusters, b.cluster("ab", policy("ROUND_ROBIN"), "a*3 b"), b.cluster("c", nil, "c"))
 			r.EachObject(func(o object) {
@@ -234,11 +234,11 @@ func TestTCP(t *testing.T) {
 			})
 		},
 	})
-	lab.Each(func(s *beside.Side) {
+	lab.Each(func(s *sidebyside.Side) {
 		counts := map[string]int{}
 		// The client closes each tunnel by resetting it, all on one HBONE connection.
 		// That must not be mistaken for a rapid reset attack.
-		client := s.Client().HTTP(beside.Authority, false)
+		client := s.Client().HTTP(sidebyside.Authority, false)
 		for range samples {
 			counts[backendOf(get(t, client, ""))]++ //nolint:bodyclose // get closes it.
 			client.CloseIdleConnections()

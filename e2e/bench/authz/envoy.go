@@ -17,8 +17,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	"github.com/gowaypoint/gowaypoint/authz"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
-	"github.com/gowaypoint/gowaypoint/e2e/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 )
 
 // principalHeader is where a test's request has its principal; Envoy copies it into filter state, where a waypoint has it.
@@ -148,7 +148,7 @@ func (e *Envoy) Measure(ctx context.Context, n int, window time.Duration) (Cost,
 		case <-time.After(d):
 		case <-ctx.Done():
 		}
-		cpu, err := subject.CPU(e.process.PID())
+		cpu, err := proxyproc.CPU(e.process.PID())
 		if err != nil {
 			errs <- err
 		}

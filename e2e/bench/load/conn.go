@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
-	"github.com/gowaypoint/gowaypoint/e2e/peer"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
@@ -49,7 +49,7 @@ func options() h2.Options {
 type Conn struct {
 	target Target
 	h2     *h2.Conn
-	peer   *peer.Conn // in the place of h2, with CreditWhenRead
+	peer   *hbonepeer.Conn // in the place of h2, with CreditWhenRead
 }
 
 // Dial connects to the proxy.
@@ -60,7 +60,7 @@ func Dial(ctx context.Context, t Target) (*Conn, error) {
 		return nil, err
 	}
 	if t.CreditWhenRead {
-		c, err := peer.Client(raw)
+		c, err := hbonepeer.Client(raw)
 		return &Conn{target: t, peer: c}, err
 	}
 	c := &Conn{target: t, h2: h2.NewClient(raw, options())}
@@ -309,7 +309,7 @@ func orderly(err error) error {
 	if errors.As(err, &reset) && reset.Remote && (reset.Code == message.NoError || reset.Code == message.Cancel) {
 		return nil
 	}
-	var strict *peer.ResetError
+	var strict *hbonepeer.ResetError
 	if errors.As(err, &strict) && (strict.Code == http2.ErrCodeNo || strict.Code == http2.ErrCodeCancel) {
 		return nil
 	}

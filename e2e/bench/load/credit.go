@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/net/http2"
 
-	"github.com/gowaypoint/gowaypoint/e2e/peer"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
@@ -18,7 +18,7 @@ type stream interface {
 }
 
 // peerStream is a tunnel of a client that gives credit as ztunnel does (Target.CreditWhenRead).
-type peerStream struct{ *peer.Stream }
+type peerStream struct{ *hbonepeer.Stream }
 
 func (s peerStream) CloseWrite(*header.Fields) error { return s.Stream.CloseWrite() }
 func (s peerStream) Reset(code message.ResetCode)    { s.Stream.Reset(http2.ErrCode(code)) }

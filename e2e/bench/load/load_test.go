@@ -9,13 +9,13 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
 // The load can speak to the backend without a proxy between them; what comes out is what both cost by themselves.
 func direct(t *testing.T) (load.Target, *backend.Server) {
 	t.Helper()
-	ca, err := mesh.NewCA()
+	ca, err := testmesh.NewCA()
 	if err != nil {
 		t.Fatal(err)
 	}

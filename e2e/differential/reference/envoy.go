@@ -13,7 +13,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/e2e/differential/pair"
-	"github.com/gowaypoint/gowaypoint/e2e/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
 )
 
 // Envoy is a running reference. Ask may be called from many goroutines at once, Load only while nobody asks.

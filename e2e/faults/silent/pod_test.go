@@ -20,7 +20,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"github.com/gowaypoint/gowaypoint/e2e/beside"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 )
 
 // pod is a destination in a process of its own, which can be stopped.
@@ -36,7 +36,7 @@ type order struct {
 }
 
 // startPod starts this binary again, as a pod.
-func startPod(t *testing.T, s *beside.Side, addr string) *pod {
+func startPod(t *testing.T, s *sidebyside.Side, addr string) *pod {
 	t.Helper()
 	id := s.PodTLS().Certificates[0]
 	key, err := x509.MarshalPKCS8PrivateKey(id.PrivateKey)
@@ -80,12 +80,12 @@ func servePod() error {
 		Certificates: []tls.Certificate{{Certificate: [][]byte{o.Cert}, PrivateKey: key}},
 		MinVersion:   tls.VersionTLS13, NextProtos: []string{"h2"}, ClientAuth: tls.RequireAnyClientCert,
 	}
-	beside.ServeHBONE(l, config, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { beside.Accept(w, r, answer) }))
+	sidebyside.ServeHBONE(l, config, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { sidebyside.Accept(w, r, answer) }))
 	return errors.New("the listener is closed")
 }
 
 // answer is the application.
-func answer(c *beside.Conn) {
+func answer(c *sidebyside.Conn) {
 	c.ServeHTTP1(func(*http.Request) bool {
 		_, err := io.WriteString(c, "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok")
 		return err == nil

@@ -21,10 +21,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
-	"github.com/gowaypoint/gowaypoint/e2e/beside"
-	"github.com/gowaypoint/gowaypoint/e2e/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/e2e/lab/netns"
 )
 
@@ -41,7 +41,7 @@ func TestMain(m *testing.M) {
 		err = servePod()
 	case os.Getenv(envInside) != "":
 		if err = errors.Join(netns.Up("lo"), allowLosses()); err == nil {
-			beside.Main(m)
+			sidebyside.Main(m)
 		}
 	default:
 		err = enter()
@@ -73,7 +73,7 @@ func enter() error {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(dir) }()
-	waypoint, err := subject.Built(ctx, dir)
+	waypoint, err := proxyproc.Built(ctx, dir)
 	if err != nil {
 		return err
 	}
@@ -95,12 +95,12 @@ type object = map[string]any
 // One or two of four endpoints fall silent while clients send 200 requests a second. After the first seconds fewer than one in 200 is slow through our waypoint, and fewer
 // than through Envoy. When the endpoints answer again they get requests again.
 func TestSilentEndpoints(t *testing.T) {
-	lab := beside.Start(t, beside.Options{
-		Method: http.MethodGet, Edit: func(s *beside.Side, r *mesh.Resources) { addEndpoints(r, s.Network) },
-		Serve: func(_ *beside.Side, c *beside.Conn) { answer(c) },
+	lab := sidebyside.Start(t, sidebyside.Options{
+		Method: http.MethodGet, Edit: func(s *sidebyside.Side, r *testmesh.Resources) { addEndpoints(r, s.Network) },
+		Serve: func(_ *sidebyside.Side, c *sidebyside.Conn) { answer(c) },
 	})
-	pods := map[*beside.Side][]*pod{}
-	lab.Each(func(s *beside.Side) {
+	pods := map[*sidebyside.Side][]*pod{}
+	lab.Each(func(s *sidebyside.Side) {
 		for _, host := range others {
 			pods[s] = append(pods[s], startPod(t, s, s.Network+host))
 		}
@@ -116,8 +116,8 @@ func TestSilentEndpoints(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			var mu sync.Mutex
-			slow := map[*beside.Side]float64{}
-			lab.Both(func(s *beside.Side) {
+			slow := map[*sidebyside.Side]float64{}
+			lab.Both(func(s *sidebyside.Side) {
 				l := newLoad(s)
 				l.run(time.Second) // makes connections
 				for i, what := range tt.pods {
@@ -154,7 +154,7 @@ func TestSilentEndpoints(t *testing.T) {
 // others are the pods beside the one that the configuration has.
 var others = []string{".4", ".5", ".6"}
 
-func addEndpoints(r *mesh.Resources, network string) {
+func addEndpoints(r *testmesh.Resources, network string) {
 	locality := r.Endpoints[0]["endpoints"].([]any)[0].(object)
 	first := locality["lb_endpoints"].([]any)[0]
 	text, err := json.Marshal(first)
@@ -171,7 +171,7 @@ func addEndpoints(r *mesh.Resources, network string) {
 }
 
 // flagged is how many endpoints the waypoint shows as silent.
-func flagged(t *testing.T, s *beside.Side) int {
+func flagged(t *testing.T, s *sidebyside.Side) int {
 	t.Helper()
 	text, err := s.Proxy.(interface {
 		Admin(ctx context.Context, method, path string) ([]byte, error)
@@ -184,10 +184,10 @@ func flagged(t *testing.T, s *beside.Side) int {
 // not all that it may have.
 type load [8]*http.Client
 
-func newLoad(s *beside.Side) *load {
+func newLoad(s *sidebyside.Side) *load {
 	l := &load{}
 	for i := range l {
-		c := s.Client().HTTP(beside.Authority, false)
+		c := s.Client().HTTP(sidebyside.Authority, false)
 		c.Timeout, c.Transport.(*http.Transport).MaxIdleConnsPerHost = 3*time.Second, 100
 		l[i] = c
 	}

@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/gowaypoint/gowaypoint/e2e/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
 	"github.com/gowaypoint/gowaypoint/e2e/lab"
 	"github.com/gowaypoint/gowaypoint/e2e/lab/netns"
 	"github.com/gowaypoint/gowaypoint/e2e/lab/runner"

@@ -10,13 +10,13 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/anypb"
 
-	"github.com/gowaypoint/gowaypoint/e2e/bench/mesh"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 )
 
 // What istiod sends a waypoint keeps everything but what only Istio's Envoy has.
 func TestPlain(t *testing.T) {
-	r, err := mesh.Config{
-		Listen: netip.MustParseAddr("10.0.0.3"), VIP: netip.MustParseAddr("10.96.0.1"), Pod: netip.MustParseAddr("10.0.0.2"), Port: mesh.HTTP,
+	r, err := testmesh.Config{
+		Listen: netip.MustParseAddr("10.0.0.3"), VIP: netip.MustParseAddr("10.96.0.1"), Pod: netip.MustParseAddr("10.0.0.2"), Port: testmesh.HTTP,
 	}.Resources()
 	if err != nil {
 		t.Fatal(err)

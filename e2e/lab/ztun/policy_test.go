@@ -10,7 +10,7 @@ import (
 	"istio.io/istio/pkg/workloadapi"
 	"istio.io/istio/pkg/workloadapi/security"
 
-	"github.com/gowaypoint/gowaypoint/e2e/peer"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
 // policy has one rule with one clause.
@@ -84,7 +84,7 @@ func TestPolicyChange(t *testing.T) {
 	case <-time.After(10 * time.Second):
 		t.Error("the tunnel stays open")
 	}
-	if _, err := p.Connect(t.Context(), app); err != peer.StatusError(http.StatusUnauthorized) { //nolint:errorlint // it is not wrapped
+	if _, err := p.Connect(t.Context(), app); err != hbonepeer.StatusError(http.StatusUnauthorized) { //nolint:errorlint // it is not wrapped
 		t.Errorf("another tunnel: %v, want 401", err)
 	}
 }

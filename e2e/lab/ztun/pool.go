@@ -11,7 +11,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/gowaypoint/gowaypoint/e2e/peer"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
 // Pool opens tunnels with one identity through one next hop, as ztunnel's pool does for a workload: on the connection that it has, as long as that
@@ -42,7 +42,7 @@ type Pool struct {
 }
 
 type connection struct {
-	*peer.Conn
+	*hbonepeer.Conn
 	leaf *x509.Certificate
 }
 
@@ -59,7 +59,7 @@ func (p *Pool) Connect(ctx context.Context, authority string) (net.Conn, error) 
 	return tunnel{s, authority}, nil
 }
 
-func (p *Pool) open(ctx context.Context, authority string) (*peer.Stream, error) {
+func (p *Pool) open(ctx context.Context, authority string) (*hbonepeer.Stream, error) {
 	address, err := p.Address(ctx)
 	if err != nil {
 		return nil, err
@@ -87,7 +87,7 @@ func (p *Pool) open(ctx context.Context, authority string) (*peer.Stream, error)
 }
 
 // onExisting opens a stream on the connection that there is, if that can take one.
-func (p *Pool) onExisting(address, authority string) *peer.Stream {
+func (p *Pool) onExisting(address, authority string) *hbonepeer.Stream {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c := p.use[address]
@@ -112,7 +112,7 @@ func (p *Pool) connect(ctx context.Context, address string) (*connection, error)
 		return nil, errors.Join(fmt.Errorf("HBONE handshake with %s: %w", address, err), raw.Close())
 	}
 	_, leaf := peerOf(secured)
-	c, err := peer.Client(secured)
+	c, err := hbonepeer.Client(secured)
 	if err != nil {
 		return nil, errors.Join(err, raw.Close())
 	}

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/net/http2"
 
-	"github.com/gowaypoint/gowaypoint/e2e/peer"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
 // HBONEPort is where tunnels are accepted.
@@ -55,7 +55,9 @@ func (s *Server) serveConn(ctx context.Context, raw net.Conn) {
 		return // the client has the alert
 	}
 	client, _ := peerOf(conn)
-	c, err := peer.Server(conn, func(st *peer.Stream, authority string) { s.tunnel(ctx, tunnel{st, authority}, client, remote(raw)) })
+	c, err := hbonepeer.Server(conn, func(st *hbonepeer.Stream, authority string) {
+		s.tunnel(ctx, tunnel{st, authority}, client, remote(raw))
+	})
 	if err != nil {
 		return // the client has gone
 	}

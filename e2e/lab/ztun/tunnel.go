@@ -8,19 +8,19 @@ import (
 
 	"golang.org/x/net/http2"
 
-	"github.com/gowaypoint/gowaypoint/e2e/peer"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
 // tunnel is a stream as the connection that an application has of it.
 type tunnel struct {
-	*peer.Stream
+	*hbonepeer.Stream
 	remote string
 }
 
 // Read takes a reset with NO_ERROR or CANCEL for an end, as ztunnel does.
 func (t tunnel) Read(p []byte) (int, error) {
 	n, err := t.Stream.Read(p)
-	var reset *peer.ResetError
+	var reset *hbonepeer.ResetError
 	if errors.As(err, &reset) && (reset.Code == http2.ErrCodeNo || reset.Code == http2.ErrCodeCancel) {
 		err = io.EOF
 	}

@@ -21,7 +21,7 @@ import (
 	"golang.org/x/net/http2"
 	"istio.io/istio/pkg/workloadapi"
 
-	"github.com/gowaypoint/gowaypoint/e2e/peer"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 )
 
 // mesh is a root that signs workloads, in the place of istiod.
@@ -145,12 +145,12 @@ func TestTunnelRefused(t *testing.T) {
 	m := newMesh(t)
 	_, _, hbone := serve(t, m, func(http.ResponseWriter, *http.Request) {})
 	p := pool(t, m.identity(clientID), "", hbone)
-	for authority, want := range map[string]peer.StatusError{
+	for authority, want := range map[string]hbonepeer.StatusError{
 		"127.0.0.2:80": 400, // not this workload
 		"127.0.0.1:1":  503, // nobody there
 	} {
 		_, err := p.Connect(context.Background(), authority)
-		var got peer.StatusError
+		var got hbonepeer.StatusError
 		if !errors.As(err, &got) || got != want {
 			t.Errorf("CONNECT %s: %v, want %v", authority, err, want)
 		}
@@ -192,13 +192,13 @@ func TestManyTunnels(t *testing.T) {
 	m := newMesh(t)
 	_, app, hbone := serve(t, m, func(http.ResponseWriter, *http.Request) {})
 	p := pool(t, m.identity(clientID), serverID, hbone)
-	for i := range 2*peer.MaxTunnels + 1 {
+	for i := range 2*hbonepeer.MaxTunnels + 1 {
 		conn, err := p.Connect(t.Context(), app)
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer func() { _ = conn.Close() }()
-		if _, all := p.Draining(); all != i/peer.MaxTunnels+1 {
+		if _, all := p.Draining(); all != i/hbonepeer.MaxTunnels+1 {
 			t.Fatalf("%d connections for %d tunnels", all, i+1)
 		}
 	}

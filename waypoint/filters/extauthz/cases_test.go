@@ -47,7 +47,7 @@ import (
 var update = flag.Bool("update", false, "rewrite testdata/cases.txt")
 
 // shared are the cases that e2e/extauthz holds beside a real Envoy. What they come to here is in testdata/cases.txt, so that a change shows without one.
-const shared = "../../../e2e/extauthz/testdata/cases.yaml"
+const shared = "../../../e2e/parity/extauthz/testdata/cases.yaml"
 
 type object = map[string]any
 

@@ -26,8 +26,8 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench"
-	"github.com/gowaypoint/gowaypoint/e2e/bench/subject"
-	"github.com/gowaypoint/gowaypoint/e2e/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 )
 
 type options struct {
@@ -98,7 +98,7 @@ func run(ctx context.Context, o options) error {
 		return err
 	}
 	defer func() { _ = os.RemoveAll(tmp) }() // the system cleans its temporary directory
-	root, err := subject.Root(ctx)
+	root, err := proxyproc.Root(ctx)
 	if err != nil {
 		return err
 	}
@@ -118,7 +118,7 @@ func run(ctx context.Context, o options) error {
 		return err
 	}
 	measured := measure(ctx, lab, rows, subjects, o.rounds, report)
-	if i := slices.IndexFunc(subjects, func(s subject.Subject) bool { return s.Name == bench.Ours }); i >= 0 && measured == nil && len(report.Growth) > 0 && o.set != bench.SetShort {
+	if i := slices.IndexFunc(subjects, func(s proxyproc.Subject) bool { return s.Name == bench.Ours }); i >= 0 && measured == nil && len(report.Growth) > 0 && o.set != bench.SetShort {
 		var left bench.Growth
 		left, measured = lab.MeasureLeaving(ctx, subjects[i])
 		report.Growth = append(report.Growth, left)
@@ -193,8 +193,8 @@ func processors(list string) ([]int, error) {
 	return out, nil
 }
 
-func makeSubjects(ctx context.Context, o options, root, tmp string) ([]subject.Subject, error) {
-	var out []subject.Subject
+func makeSubjects(ctx context.Context, o options, root, tmp string) ([]proxyproc.Subject, error) {
+	var out []proxyproc.Subject
 	for name := range strings.SplitSeq(o.subjects, ",") {
 		switch name {
 		case "envoy":
@@ -202,22 +202,22 @@ func makeSubjects(ctx context.Context, o options, root, tmp string) ([]subject.S
 			if err != nil {
 				return nil, err
 			}
-			out = append(out, subject.Envoy(binary))
+			out = append(out, proxyproc.Envoy(binary))
 		case "waypoint":
 			binary := o.waypoint
 			if binary == "" {
 				binary = filepath.Join(tmp, "waypoint")
-				if err := subject.Build(ctx, root, "./cmd/waypoint", binary); err != nil {
+				if err := proxyproc.Build(ctx, root, "./cmd/waypoint", binary); err != nil {
 					return nil, err
 				}
 			}
-			out = append(out, subject.Waypoint(binary))
+			out = append(out, proxyproc.Waypoint(binary))
 		case "nethttp":
 			binary := filepath.Join(tmp, "nethttp")
-			if err := subject.Build(ctx, filepath.Join(root, "e2e"), "./bench/cmd/nethttp", binary); err != nil {
+			if err := proxyproc.Build(ctx, filepath.Join(root, "e2e"), "./bench/cmd/nethttp", binary); err != nil {
 				return nil, err
 			}
-			out = append(out, subject.NetHTTP(binary))
+			out = append(out, proxyproc.NetHTTP(binary))
 		default:
 			return nil, fmt.Errorf("-subjects: %q is none of envoy, waypoint, nethttp", name)
 		}
@@ -227,9 +227,9 @@ func makeSubjects(ctx context.Context, o options, root, tmp string) ([]subject.S
 
 // measure takes the samples. Subjects take turns within a round, and rows do, so that what changes on the machine meets all of them.
 // Rows that are compared with each other follow one another.
-func measure(ctx context.Context, lab *bench.Lab, rows []bench.Row, subjects []subject.Subject, rounds int, report *bench.Report) error {
+func measure(ctx context.Context, lab *bench.Lab, rows []bench.Row, subjects []proxyproc.Subject, rounds int, report *bench.Report) error {
 	if own := report.Machine.LoadCPUs; len(own) > 0 {
-		if err := subject.StayOn(own); err != nil {
+		if err := proxyproc.StayOn(own); err != nil {
 			return err
 		}
 	}
@@ -247,7 +247,7 @@ func measure(ctx context.Context, lab *bench.Lab, rows []bench.Row, subjects []s
 	return nil
 }
 
-func measureOne(ctx context.Context, lab *bench.Lab, row bench.Row, s subject.Subject, report *bench.Report) error {
+func measureOne(ctx context.Context, lab *bench.Lab, row bench.Row, s proxyproc.Subject, report *bench.Report) error {
 	round := report.Rounds(row.Name, s.Name) + 1
 	sample, err := lab.Measure(ctx, s, row)
 	var left *bench.LeftOut

@@ -20,7 +20,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench"
 	authzbench "github.com/gowaypoint/gowaypoint/e2e/bench/authz"
-	"github.com/gowaypoint/gowaypoint/e2e/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
 )
 
 // options are the flags.

@@ -1,0 +1,104 @@
+package diagnostics
+
+import (
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+)
+
+// table is a file of testdata: a mesh, what is applied to it when it runs, and the troubles in it.
+type table struct {
+	mesh, manifests string
+	apply           string
+	names           map[string][]string
+	rows            []row
+}
+
+// row is one kind of trouble:
+//
+//	A Service whose selector matches no pod.
+//	ask      GET orders:80/ => 503
+//	cause    no_endpoints
+//	reason   its selector matches no pod
+//	look at  selector of Service orders.default
+//
+// ask is a request as package fake's fixtures have it; there may be several. reason and "look at" are parts of what is said. A denial has the policy in the place of the cause, and what is
+// wrong with a part of the configuration the problem.
+type row struct {
+	title                  string
+	ask                    []string
+	cause, policy, problem string
+	reason, lookAt         string
+}
+
+func readTable(t *testing.T, path string) (f table) {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	must(t, err)
+	sections := strings.Split("\n"+string(text), "\n-- ")
+	for _, s := range sections[1:] {
+		name, body, _ := strings.Cut(s, "\n")
+		switch name {
+		case "mesh":
+			f.mesh = body
+		case "manifests":
+			f.manifests = body
+		case "apply":
+			f.apply = body
+		case "names":
+			f.names = map[string][]string{}
+			for line := range strings.Lines(body) {
+				if words := strings.Fields(line); len(words) > 0 {
+					f.names[words[0]] = words[1:]
+				}
+			}
+		case "troubles":
+			for block := range strings.SplitSeq(strings.TrimSpace(body), "\n\n") {
+				f.rows = append(f.rows, readRow(t, block))
+			}
+		default:
+			t.Fatalf("%s: no section is called %q", path, name)
+		}
+	}
+	return f
+}
+
+func readRow(t *testing.T, block string) (r row) {
+	t.Helper()
+	for line := range strings.Lines(block) {
+		line = strings.TrimSpace(line)
+		set := func(name string, value *string) bool {
+			rest, ok := strings.CutPrefix(line, name+" ")
+			if ok {
+				*value = strings.TrimSpace(rest)
+			}
+			return ok
+		}
+		ask := ""
+		switch {
+		case set("ask", &ask):
+			r.ask = append(r.ask, ask)
+		case set("cause", &r.cause), set("policy", &r.policy), set("problem", &r.problem), set("reason", &r.reason), set("look at", &r.lookAt):
+		case r.title == "":
+			r.title = strings.TrimSuffix(line, ".")
+		default:
+			t.Fatalf("%q says nothing in %q", line, block)
+		}
+	}
+	if r.reason == "" || r.cause+r.policy+r.problem == "" {
+		t.Fatalf("%q has no reason, or nothing that it is about", block)
+	}
+	return r
+}
+
+func (r *row) String() string {
+	return fmt.Sprintf("%s%s%s: %s", r.cause, r.policy, r.problem, r.title)
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,0 +1,180 @@
+package diagnostics
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	istiolog "istio.io/istio/pkg/log"
+
+	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/waypoint"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+)
+
+func TestMain(m *testing.M) {
+	for _, s := range istiolog.Scopes() { // istiod has much to say
+		s.SetOutputLevel(istiolog.NoneLevel)
+	}
+	code := m.Run()
+	_ = os.Remove(fake.AccessLog()) // there may be none
+	os.Exit(code)
+}
+
+// Whatever goes wrong, the client's status, the log, /top and the metric name the same cause, and the same thing to look at.
+func TestTroubles(t *testing.T) {
+	files, err := filepath.Glob("testdata/*.txt")
+	must(t, err)
+	if len(files) == 0 {
+		t.Fatal("there is no table")
+	}
+	keys := httptest.NewServer(http.NotFoundHandler()) // a server of keys for tokens that has none
+	t.Cleanup(keys.Close)
+	old, oldFile := expired(t)
+	images["expired"] = serveTLS(old)
+	manifests := strings.NewReplacer("{keys}", keys.URL, "{expired}", oldFile)
+	// Heads that are too large in one way or the other.
+	var many strings.Builder
+	for i := range 101 {
+		fmt.Fprintf(&many, " x-%d:y", i)
+	}
+	asks := strings.NewReplacer("{long}", strings.Repeat("y", 61<<10), "{many}", many.String())
+	for _, path := range files {
+		t.Run(strings.TrimSuffix(filepath.Base(path), ".txt"), func(t *testing.T) {
+			f, log := readTable(t, path), &lines{}
+			m := fake.Start(t, fake.Options{
+				MeshConfig: f.mesh, Manifests: manifests.Replace(f.manifests), Names: f.names, Images: images,
+				Log: slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelInfo}),
+			})
+			w := &world{m, log, ports(t, m.Server)}
+			if f.apply != "" {
+				m.Istiod.Apply(f.apply)
+			}
+			for _, r := range f.rows {
+				t.Run(r.String(), func(t *testing.T) {
+					for _, line := range r.ask {
+						m.Do(t, asks.Replace(line))
+					}
+					fake.Eventually(t, "all agree", func() error { return w.agrees(&r) })
+				})
+			}
+		})
+	}
+}
+
+// world is a mesh with trouble, and where one looks.
+type world struct {
+	m     *fake.Mesh
+	log   *lines
+	admin *admin.Server
+}
+
+// agrees tells who does not say what the row does.
+func (w *world) agrees(r *row) error {
+	var top admin.Top
+	if err := json.Unmarshal(w.get(w.admin.AdminAddr().String(), "/top"), &top); err != nil {
+		return err
+	}
+	metrics := string(w.get(w.admin.PrometheusAddr().String(), "/stats/prometheus"))
+	says := func(reason, lookAt string) bool {
+		return strings.Contains(reason, r.reason) && strings.Contains(lookAt, r.lookAt)
+	}
+	var logged, series string
+	shown := false
+	switch {
+	case r.cause != "":
+		logged, series = " failed\" .* cause="+r.cause+" ", `waypoint_failures_total{cause="`+r.cause+`"}`
+		for _, f := range top.Failures {
+			shown = shown || f.Cause.String() == r.cause && says(f.Reason, f.LookAt)
+		}
+	case r.policy != "":
+		logged, series = " denied\" .* policy="+r.policy+" ", `waypoint_authz_decisions_total{policy="`+r.policy+`"`
+		shown = slices.ContainsFunc(top.Policies, func(p admin.TopPolicy) bool { return p.Policy == r.policy && p.Result == "denied" && p.Decisions > 0 })
+	default:
+		logged, series = "problem="+r.problem+" ", `waypoint_problems{problem="`+r.problem+`"}`
+		for _, p := range top.Problems {
+			shown = shown || string(p.Kind) == r.problem && says(p.Reason, p.LookAt)
+		}
+	}
+	if !w.log.has(append(strings.Split(logged, ".*"), r.reason, r.lookAt)...) {
+		return fmt.Errorf("the log has no %s with reason %q and %q:\n%s", logged, r.reason, r.lookAt, w.log)
+	}
+	if !shown {
+		return fmt.Errorf("/top does not say so: failures %+v, policies %+v, problems %+v", top.Failures, top.Policies, top.Problems)
+	}
+	if !counted(metrics, series) {
+		return fmt.Errorf("%s is not above 0", series)
+	}
+	return nil
+}
+
+// counted tells whether a series that begins so has a value above 0.
+func counted(metrics, series string) bool {
+	for line := range strings.Lines(metrics) {
+		if strings.HasPrefix(line, series) && !strings.HasSuffix(line, " 0\n") && !strings.Contains(line, `result="allowed"`) {
+			return true
+		}
+	}
+	return false
+}
+
+func (w *world) get(addr, path string) []byte {
+	w.m.T.Helper()
+	resp, err := http.Get("http://" + addr + path) //nolint:noctx // a test's own port
+	must(w.m.T, err)
+	defer func() { _ = resp.Body.Close() }()
+	b, err := io.ReadAll(resp.Body)
+	must(w.m.T, err)
+	return b
+}
+
+// ports are the admin ports of a waypoint, on any free ones.
+func ports(t *testing.T, s *waypoint.Server) *admin.Server {
+	t.Helper()
+	const any = "127.0.0.1:0"
+	a := admin.New(admin.Sources{Proxy: s, Version: "0.0.0", Level: new(slog.LevelVar)},
+		admin.Options{AdminAddr: any, StatusAddr: any, HealthAddr: any, PrometheusAddr: any, Logger: slog.New(slog.DiscardHandler)})
+	must(t, a.Listen())
+	go func() { _ = a.Run(t.Context()) }() // ends with the test
+	t.Cleanup(a.Close)
+	return a
+}
+
+// lines is the proxy's log.
+type lines struct {
+	mu  sync.Mutex
+	all []string
+}
+
+func (l *lines) Write(b []byte) (int, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.all = append(l.all, string(bytes.TrimSpace(b)))
+	return len(b), nil
+}
+
+// has tells whether one line has all the parts. Quotes in them are as they were said.
+func (l *lines) has(parts ...string) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.ContainsFunc(l.all, func(line string) bool {
+		said := strings.ReplaceAll(line, `\"`, `"`)
+		return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(said, part) })
+	})
+}
+
+func (l *lines) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return strings.Join(l.all, "\n")
+}

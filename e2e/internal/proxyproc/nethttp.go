@@ -1,0 +1,55 @@
+package proxyproc
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/http"
+	"net/netip"
+	"os/exec"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+// NetHTTP is the yardstick of the standard library; binary is built from bench/cmd/nethttp. It knows one policy, one service and
+// no telemetry.
+func NetHTTP(binary string) Subject {
+	start := func(ctx context.Context, s Setup) (Proxy, error) {
+		p, err := newProcess("nethttp", map[string][]byte{
+			"cert-chain.pem": s.Identity.CertPEM, "key.pem": s.Identity.KeyPEM, "root-cert.pem": s.RootPEM,
+		})
+		if err != nil {
+			return nil, err
+		}
+		c := s.Config
+		args := []string{
+			"-listen", c.Address(), "-pod", netip.AddrPortFrom(c.Pod, testmesh.ServicePort).String(), "-certs", p.dir,
+			"-method", cmp.Or(c.Policy.Method, http.MethodGet),
+			"-protocol", map[testmesh.Port]string{testmesh.HTTP: "http", testmesh.HTTP2: "http2", testmesh.TCP: "tcp"}[c.Port],
+		}
+		if c.Policy.Principal {
+			args = append(args, "-principal", testmesh.ClientSPIFFE)
+		}
+		return p, p.start(ctx, s, exec.Command(binary, args...), func(ctx context.Context) error { //nolint:gosec,noctx // our own; Stop ends it
+			return dialable(ctx, c.Address())
+		})
+	}
+	return Subject{Name: "nethttp", Start: start, Cannot: func(s Setup) string {
+		switch {
+		case s.Config.Policy.Count > 1:
+			return "it knows one policy only"
+		case s.Config.Telemetry != testmesh.Telemetry{}:
+			return "it has neither access log nor tracing"
+		}
+		return ""
+	}}
+}
+
+func dialable(ctx context.Context, addr string) error {
+	var d net.Dialer
+	c, err := d.DialContext(ctx, "tcp", addr)
+	if err == nil {
+		_ = c.Close() // only its opening counted
+	}
+	return err
+}

@@ -1,0 +1,191 @@
+//go:build envoy
+
+package proxyproc_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/bench/backend"
+	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+// Every subject must answer in the same way before it is worth measuring: what policy lets pass with 200, the rest with 403 in
+// Envoy's words, a large body whole, and the same in HTTP/2 and without HTTP.
+func TestEnvoyAnswers(t *testing.T) { answersAll(t, proxyproc.Envoy("")) }
+
+func TestNetHTTPAnswers(t *testing.T) {
+	root, err := proxyproc.Root(t.Context())
+	must(t, err)
+	binary := filepath.Join(t.TempDir(), "nethttp")
+	must(t, proxyproc.Build(t.Context(), filepath.Join(root, "e2e"), "./bench/cmd/nethttp", binary))
+	answersAll(t, proxyproc.NetHTTP(binary))
+}
+
+func TestWaypointAnswers(t *testing.T) {
+	binary, err := proxyproc.Built(t.Context(), t.TempDir())
+	must(t, err)
+	answersAll(t, proxyproc.Waypoint(binary))
+}
+
+func answersAll(t *testing.T, s proxyproc.Subject) {
+	for name, policy := range map[string]testmesh.Policy{"method": {}, "principal": {Principal: true}, "hundred": {Count: 100, Principal: true}} {
+		t.Run(name, func(t *testing.T) { answers(t, s, policy) })
+	}
+	t.Run("uploads", func(t *testing.T) {
+		p := run(t, s, testmesh.Config{Policy: testmesh.Policy{Method: "POST"}})
+		target := p.target(p.client)
+		p.exchange(target, target.Upload(0), target.RefusedGet("/"), target.Upload(3_000_000), target.Upload(1))
+		p.reached(3)
+	})
+	t.Run("http2", func(t *testing.T) {
+		p := run(t, s, testmesh.Config{Port: testmesh.HTTP2})
+		target := p.target(p.client)
+		get := target.HTTP2Get("/", backend.BodyLength)
+		p.messages(target, get, target.HTTP2Refused("POST", "/"), get)
+		p.exchange(target, target.Get("/", backend.BodyLength)) // the client has the choice
+		p.reached(3)
+	})
+	t.Run("grpc", func(t *testing.T) {
+		p := run(t, s, testmesh.Config{Port: testmesh.HTTP2, Policy: testmesh.Policy{Method: "POST"}})
+		target := p.target(p.client)
+		call := target.Unary(backend.Unary, backend.MessageSize, backend.MessageSize)
+		p.messages(target, call, target.HTTP2Refused("GET", "/"), call)
+		p.reached(2)
+	})
+	t.Run("tcp", func(t *testing.T) {
+		p := run(t, s, testmesh.Config{Port: testmesh.TCP, Policy: testmesh.Policy{Principal: true}})
+		p.inTunnel(p.target(p.client), func(tunnel *load.Tunnel) error {
+			return errors.Join(tunnel.Echo(backend.EchoMessage()), tunnel.Echo(backend.EchoMessage()), tunnel.Close())
+		})
+		c, err := load.Dial(context.Background(), p.target(p.stranger))
+		must(t, err)
+		defer c.Close()
+		// Some decide before they open the tunnel, some when the first bytes have come.
+		if tunnel, err := c.Tunnel(); err == nil && tunnel.Echo(backend.EchoMessage()) == nil {
+			t.Error("a stranger was served")
+		}
+		p.reached(2)
+	})
+}
+
+func answers(t *testing.T, s proxyproc.Subject, policy testmesh.Policy) {
+	p := run(t, s, testmesh.Config{Policy: policy})
+	target := p.target(p.client)
+	get := target.Get("/", backend.BodyLength)
+	p.exchange(target, get, get, target.Refused("/"), target.Get("/bytes/3000000", 3_000_000), get)
+	if policy.Principal {
+		refused := target.Refused("/")
+		refused.Bytes = get.Bytes
+		p.exchange(p.target(p.stranger), refused)
+	}
+	p.reached(4)
+}
+
+// proxy is a subject that runs, and who speaks to it.
+type proxy struct {
+	t                          *testing.T
+	config                     testmesh.Config
+	backend                    *backend.Server
+	client, stranger, waypoint *testmesh.Identity
+}
+
+func run(t *testing.T, s proxyproc.Subject, config testmesh.Config) *proxy {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	t.Cleanup(cancel)
+	ca, err := testmesh.NewCA()
+	must(t, err)
+	issue := func(account string) *testmesh.Identity {
+		id, err := ca.Issue("default", account)
+		must(t, err)
+		return id
+	}
+	config.Listen, config.VIP, config.Pod = netip.MustParseAddr("127.9.0.3"), netip.MustParseAddr("10.96.0.1"), netip.MustParseAddr("127.9.0.2")
+	p := &proxy{t: t, config: config, client: issue("client"), stranger: issue("stranger"), waypoint: issue("waypoint")}
+	p.backend, err = backend.Start("127.9.0.2:15008", "127.9.0.2:8080", issue("helloworld").TLS(p.waypoint.SPIFFE))
+	must(t, err)
+	t.Cleanup(p.backend.Close)
+	running, err := s.Start(ctx, proxyproc.Setup{
+		Config: config, Identity: p.waypoint, RootPEM: ca.RootPEM, Client: netip.MustParseAddr("127.9.0.1"),
+	})
+	must(t, err)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(running.Log())
+		}
+		if err := running.Stop(); err != nil {
+			t.Error(err)
+		}
+	})
+	return p
+}
+
+func (p *proxy) target(who *testmesh.Identity) load.Target {
+	return load.Target{
+		Addr: p.config.Address(), TLS: who.TLS(p.waypoint.SPIFFE), Authority: p.config.Authority(), Service: "helloworld:8080",
+		Local: &net.TCPAddr{IP: net.IPv4(127, 9, 0, 1)},
+	}
+}
+
+func (p *proxy) inTunnel(target load.Target, do func(*load.Tunnel) error) {
+	p.t.Helper()
+	c, err := load.Dial(context.Background(), target)
+	must(p.t, err)
+	defer c.Close()
+	tunnel, err := c.Tunnel()
+	must(p.t, err)
+	if err := do(tunnel); err != nil {
+		p.t.Error(err)
+	}
+}
+
+func (p *proxy) exchange(target load.Target, requests ...*load.Request) {
+	p.t.Helper()
+	p.inTunnel(target, func(tunnel *load.Tunnel) error {
+		for _, r := range requests {
+			if err := tunnel.Do(r); err != nil {
+				return fmt.Errorf("%.100q: %w", r.Bytes, err)
+			}
+		}
+		return tunnel.Close()
+	})
+}
+
+func (p *proxy) messages(target load.Target, messages ...*load.Message) {
+	p.t.Helper()
+	p.inTunnel(target, func(tunnel *load.Tunnel) error {
+		c := tunnel.HTTP2()
+		for _, m := range messages {
+			if err := c.Do(m); err != nil {
+				return err
+			}
+		}
+		return c.Close()
+	})
+}
+
+// reached checks how many requests came as far as the backend.
+func (p *proxy) reached(want int64) {
+	p.t.Helper()
+	if err := p.backend.Err(); err != nil {
+		p.t.Error(err)
+	}
+	if got := p.backend.Requests(); got != want {
+		p.t.Errorf("%d requests reached the backend, want %d", got, want)
+	}
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

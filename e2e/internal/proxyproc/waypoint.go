@@ -1,0 +1,198 @@
+package proxyproc
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+// Waypoint is this project's proxy, started as its container is: `proxy waypoint` with the environment and files of Istio's
+// template, discovery over a delta ADS stream, certificates from the mounted files of a SPIFFE provider.
+func Waypoint(binary string) Subject {
+	return Subject{Name: "waypoint", Discovers: true, Start: func(ctx context.Context, s Setup) (Proxy, error) {
+		if s.Control != nil {
+			return startWaypoint(ctx, s, binary, s.Control, nil)
+		}
+		r, err := s.Config.Resources()
+		if err != nil {
+			return nil, err
+		}
+		workloads := []testmesh.Workload{{Name: "helloworld-1", Address: s.Config.Pod, Account: "helloworld", Canonical: "helloworld"}}
+		if s.Client.IsValid() {
+			workloads = append(workloads, testmesh.Workload{Name: "client-1", Address: s.Client, Account: "client", Canonical: "client"})
+		}
+		control, err := testmesh.NewControlPlane(r, workloads)
+		if err != nil {
+			return nil, err
+		}
+		p, err := startWaypoint(ctx, s, binary, control, control.Close)
+		if err != nil {
+			control.Close()
+			return nil, err
+		}
+		return p, nil
+	}}
+}
+
+// startWaypoint starts the binary and calls onStop, if it is not nil, when it has been stopped.
+func startWaypoint(ctx context.Context, s Setup, binary string, control *testmesh.ControlPlane, onStop func()) (Proxy, error) {
+	ports, err := portalloc.Ports(4)
+	if err != nil {
+		return nil, err
+	}
+	proxyConfig, err := json.Marshal(map[string]any{
+		"discoveryAddress": cmp.Or(s.Discovery, control.Address()), "controlPlaneAuthPolicy": "NONE", "proxyAdminPort": ports[0], "statusPort": ports[1],
+	})
+	if err != nil {
+		return nil, err
+	}
+	files := map[string][]byte{
+		"var/run/secrets/istio/root-cert.pem": s.RootPEM,
+		"var/run/secrets/tokens/istio-token":  []byte("not a token: nobody asks for one"),
+		"etc/istio/pod/labels": []byte("gateway.networking.k8s.io/gateway-name=\"waypoint\"\n" +
+			"gateway.istio.io/managed=\"istio.io-mesh-controller\"\n"),
+	}
+	if s.Identity != nil {
+		const certs = "var/run/secrets/workload-spiffe-credentials/"
+		files[certs+"cert-chain.pem"], files[certs+"key.pem"], files[certs+"root-cert.pem"] = s.Identity.CertPEM, s.Identity.KeyPEM, s.RootPEM
+	}
+	p, err := newProcess("waypoint", files)
+	if err != nil {
+		return nil, err
+	}
+	p.onStop = onStop
+	level := s.LogLevel
+	if level == "" {
+		level = "warn"
+	}
+	cmd := exec.Command(binary, "proxy", "waypoint", "--domain", "default.svc.cluster.local", //nolint:gosec,noctx // our own; Stop ends it
+		"--serviceCluster", "waypoint.default", "--proxyLogLevel", "warning", "--log_output_level", "default:"+level,
+		"--concurrency", strconv.Itoa(s.workers()))
+	// Nothing of this environment may change what is measured, a GOGC above all.
+	for _, kv := range os.Environ() {
+		if !strings.HasPrefix(kv, "GO") && !strings.HasPrefix(kv, "ISTIO") {
+			cmd.Env = append(cmd.Env, kv)
+		}
+	}
+	cmd.Env = append(cmd.Env, "POD_NAME=waypoint-1", "POD_NAMESPACE=default", "SERVICE_ACCOUNT=waypoint", "INSTANCE_IP=127.0.0.1",
+		"ISTIO_META_CLUSTER_ID=Kubernetes", "PROXY_CONFIG="+string(proxyConfig),
+		fmt.Sprint("ENVOY_STATUS_PORT=", ports[2]), fmt.Sprint("ENVOY_PROMETHEUS_PORT=", ports[3]))
+	if s.Identity == nil {
+		cmd.Env = append(cmd.Env, "CA_ADDR="+s.CA)
+	}
+	cmd.Env = append(cmd.Env, s.Env...)
+	w := &waypoint{process: p, control: control, admin: ports[0], status: ports[1]}
+	err = p.start(ctx, s, cmd, func(ctx context.Context) error {
+		select {
+		case nack := <-control.Rejected:
+			return fmt.Errorf("it rejects the configuration: %s", nack)
+		default:
+		}
+		return ready(ctx, fmt.Sprintf("http://127.0.0.1:%d/healthz/ready", ports[2]))
+	})
+	if err != nil {
+		return nil, err
+	}
+	return w, nil
+}
+
+type waypoint struct {
+	*process
+	control       *testmesh.ControlPlane
+	admin, status int
+}
+
+// ControlPlane returns the control plane that configures the waypoint.
+func (w *waypoint) ControlPlane() *testmesh.ControlPlane { return w.control }
+
+// Profile implements [Profiler] by the admin port.
+func (w *waypoint) Profile(kind string, length time.Duration) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), length+10*time.Second)
+	defer cancel()
+	url := fmt.Sprintf("http://127.0.0.1:%d/debug/pprof/%s", w.admin, kind)
+	if length > 0 {
+		url += fmt.Sprintf("?seconds=%.0f", max(length.Seconds(), 1)) // pprof knows whole seconds only
+	}
+	return get(ctx, url)
+}
+
+// Admin asks the admin port, as envoy.Process does.
+func (w *waypoint) Admin(ctx context.Context, method, path string) ([]byte, error) {
+	if method != http.MethodGet {
+		return nil, fmt.Errorf("%s %s: only GET is known", method, path)
+	}
+	return get(ctx, fmt.Sprintf("http://127.0.0.1:%d%s", w.admin, path))
+}
+
+// Allocations implements [Allocator] by the metrics of Go's runtime.
+func (w *waypoint) Allocations() (uint64, error) {
+	n, err := w.memstats("mallocs_total")
+	return uint64(n[0]), err
+}
+
+// InUse implements [User] by a collection and the metrics of Go's runtime.
+func (w *waypoint) InUse() (int64, error) {
+	if _, err := w.Profile("heap?gc=1", 0); err != nil {
+		return 0, err
+	}
+	n, err := w.memstats("heap_alloc_bytes", "stack_inuse_bytes")
+	return int64(n[0] + n[1]), err
+}
+
+// memstats reads metrics of Go's runtime.
+func (w *waypoint) memstats(names ...string) ([]float64, error) {
+	values := make([]float64, len(names))
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	text, err := get(ctx, fmt.Sprintf("http://127.0.0.1:%d/stats/prometheus", w.status))
+	if err != nil {
+		return values, err
+	}
+	for i, name := range names {
+		name = "istio_agent_go_memstats_" + name
+		_, rest, ok := strings.Cut(string(text), "\n"+name+" ")
+		value, _, _ := strings.Cut(rest, "\n")
+		values[i], err = strconv.ParseFloat(value, 64) // large ones are in exponent form
+		if !ok || err != nil {
+			return values, fmt.Errorf("the waypoint's metrics have no %s: %w", name, err)
+		}
+	}
+	return values, nil
+}
+
+func ready(ctx context.Context, url string) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	_, err := get(ctx, url)
+	return err
+}
+
+// get returns the body of a 200.
+func get(ctx context.Context, url string) ([]byte, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	body, err := io.ReadAll(resp.Body)
+	_ = resp.Body.Close() // read to its end
+	if resp.StatusCode != http.StatusOK {
+		return nil, errors.Join(err, fmt.Errorf("%s: %s", resp.Status, body))
+	}
+	return body, err
+}

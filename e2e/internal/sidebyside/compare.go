@@ -1,0 +1,123 @@
+package sidebyside
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+	"sigs.k8s.io/yaml"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+// What tests of a filter that asks a service have in common: cases in a file, a cluster for the service, and what is compared.
+
+type object = map[string]any
+
+// Read reads a YAML file of cases into v, which has to have every field of it.
+func Read(t testing.TB, file string, v any) {
+	t.Helper()
+	text, err := os.ReadFile(file) //nolint:gosec // of the test
+	must(t, err)
+	must(t, yaml.UnmarshalStrict(text, v))
+}
+
+// Message makes a protobuf of what such a file has for it.
+func Message(o map[string]any, m proto.Message) error {
+	text, err := json.Marshal(o)
+	if err != nil {
+		return err
+	}
+	return protojson.Unmarshal(text, m)
+}
+
+// Cluster is the configuration of a cluster of one address, "ip:port", which speaks HTTP/2 or HTTP/1.1.
+func Cluster(name, address string, http2 bool) map[string]any {
+	const options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
+	host, port, _ := net.SplitHostPort(address)
+	n, err := net.LookupPort("tcp", port)
+	if err != nil {
+		panic(err) // it is a number
+	}
+	protocol := "http_protocol_options"
+	if http2 {
+		protocol = "http2_protocol_options"
+	}
+	return object{
+		"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "STATIC",
+		"typed_extension_protocol_options": object{options: object{"@type": "type.googleapis.com/" + options, "explicit_http_config": object{protocol: object{}}}},
+		"load_assignment": object{"cluster_name": name, "endpoints": []any{object{"lb_endpoints": []any{object{"endpoint": object{
+			"address": object{"socket_address": object{"address": host, "port_value": n}}}}}}}},
+	}
+}
+
+// Manager is the connection manager that the service's requests go through, without tracing and access logs.
+func Manager(r *testmesh.Resources) map[string]any {
+	i := slices.IndexFunc(r.Listeners, func(l object) bool { return l["name"] == "main_internal" })
+	hcm := r.Listeners[i]["filter_chains"].([]any)[0].(object)["filters"].([]any)[0].(object)["typed_config"].(object)
+	delete(hcm, "tracing")
+	delete(hcm, "access_log")
+	return hcm
+}
+
+// Outcome is what came of one request.
+type Outcome struct {
+	Case, Request string
+	// Values are what is compared, by what it is: "status", "body", a header's name.
+	Values map[string]string
+}
+
+// Compare fails the test where the two sides' outcomes of the same requests differ, or their counters whose names have one of the given parts.
+// A file of [Differences] lists what may.
+func (l *Lab) Compare(t testing.TB, outcomes map[*Side][]Outcome, counters []string, file string) {
+	t.Helper()
+	known := ReadDifferences(t, file)
+	for i, theirs := range outcomes[l.Envoy] {
+		ours := outcomes[l.Ours][i]
+		if testing.Verbose() {
+			t.Logf("%s, %s: %.1000v", theirs.Case, theirs.Request, theirs.Values)
+		}
+		for _, what := range slices.Sorted(maps.Keys(theirs.Values)) {
+			a, b := l.Envoy.Neutral(theirs.Values[what]), l.Ours.Neutral(ours.Values[what])
+			if a != b && !known.Has(theirs.Case, what, a, b) {
+				t.Errorf("%s, %s: %s:\nEnvoy %.2000q\nwe    %.2000q", theirs.Case, theirs.Request, what, a, b)
+			}
+		}
+	}
+	theirs, ours := l.Envoy.counters(counters), l.Ours.counters(counters)
+	all := maps.Clone(theirs)
+	maps.Copy(all, ours)
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		if a, b := fmt.Sprint(theirs[name]), fmt.Sprint(ours[name]); a != b && !known.Has("counters", name, a, b) {
+			t.Errorf("counter %s: Envoy %s, we %s", name, a, b)
+		}
+	}
+	known.AllSeen(t)
+}
+
+// counters are those of the proxy whose names have one of the parts, as far as they have counted.
+func (s *Side) counters(parts []string) object {
+	s.t.Helper()
+	text, err := s.Proxy.(interface {
+		Admin(ctx context.Context, method, path string) ([]byte, error)
+	}).Admin(s.t.Context(), http.MethodGet, "/stats")
+	must(s.t, err)
+	out := object{}
+	for line := range strings.Lines(string(text)) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")
+		name = strings.Replace(name, ";.", ".", 1) // istiod's alt_stat_name ends so, for Istio's expressions that find the cluster in a name
+		if value != "0" && slices.ContainsFunc(parts, func(p string) bool { return strings.Contains(name, p) }) {
+			out[name] = value
+		}
+	}
+	return out
+}

@@ -1,0 +1,74 @@
+package sidebyside
+
+import (
+	"fmt"
+	"os"
+	"path"
+	"strings"
+	"testing"
+)
+
+// Differences are what a file lists of differences from Envoy, each with its reason:
+//
+//	# the reason, in a comment above; an empty line ends it
+//	where | what | Envoy's value | ours
+//
+// Where and what are patterns of [path.Match], a value "*" is any.
+type Differences struct {
+	file string
+	list []*difference
+}
+
+type difference struct {
+	line, where, what, theirs, ours string
+	seen                            bool
+}
+
+// ReadDifferences reads such a file.
+func ReadDifferences(t testing.TB, file string) *Differences {
+	t.Helper()
+	text, err := os.ReadFile(file) //nolint:gosec // of the test
+	must(t, err)
+	all, reason := &Differences{file: file}, false
+	for line := range strings.Lines(string(text)) {
+		line = strings.TrimSuffix(line, "\n")
+		fields := strings.Split(line, " | ")
+		switch {
+		case strings.HasPrefix(line, "#"):
+			reason = true
+		case line == "":
+			reason = false
+		case len(fields) != 4 || !reason:
+			t.Fatalf("%s: %q is not “where | what | Envoy's | ours” under a reason", file, line)
+		default:
+			all.list = append(all.list, &difference{line, fields[0], fields[1], fields[2], fields[3], false})
+		}
+	}
+	return all
+}
+
+// Has tells whether a difference is listed.
+func (d *Differences) Has(where, what, theirs, ours string) bool {
+	found := false
+	for _, l := range d.list {
+		w, err1 := path.Match(l.where, where)
+		v, err2 := path.Match(l.what, what)
+		if err1 != nil || err2 != nil {
+			panic(fmt.Sprint(d.file, ": ", l.line))
+		}
+		if w && v && (l.theirs == "*" || l.theirs == theirs) && (l.ours == "*" || l.ours == ours) {
+			l.seen, found = true, true
+		}
+	}
+	return found
+}
+
+// AllSeen fails the test if a listed difference was none.
+func (d *Differences) AllSeen(t testing.TB) {
+	t.Helper()
+	for _, l := range d.list {
+		if !l.seen {
+			t.Errorf("%s lists a difference that is none any more: %s", d.file, l.line)
+		}
+	}
+}

@@ -1,0 +1,73 @@
+package sidebyside
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+)
+
+// dull are headers that the proxies add whatever a filter does; e2e/accesslog and e2e/tracing look at them.
+var dull = []string{"Date", "X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time", "X-Envoy-Attempt-Count", "User-Agent", "X-Envoy-Expected-Rq-Timeout-Ms", "Server",
+	"X-Envoy-Internal", "X-Forwarded-For", "Traceparent", "Tracestate", "Accept-Encoding"}
+
+func show(h http.Header) string {
+	var lines []string
+	for _, k := range slices.Sorted(maps.Keys(h)) {
+		none := k == "Content-Length" && h.Get(k) == "0" // which Envoy does not say over HTTP/2
+		if !none && !slices.Contains(dull, k) {
+			lines = append(lines, k+"="+strings.Join(h[k], "|"))
+		}
+	}
+	return strings.Join(lines, ";")
+}
+
+// Echo is a pod that answers with the request that it got.
+func Echo(_ *Side, c *Conn) {
+	c.ServeHTTP1(func(r *http.Request) bool {
+		body, err := io.ReadAll(r.Body)
+		if err != nil {
+			return false
+		}
+		text := r.Method + " " + r.URL.RequestURI() + " " + show(r.Header) + " " + string(body)
+		_, err = fmt.Fprintf(c, "HTTP/1.1 200 OK\r\nx-pod: 1\r\nx-powered-by: go\r\ncontent-length: %d\r\n\r\n%s", len(text), text)
+		return err == nil
+	})
+}
+
+// Ask makes a request, which is written "header=value … METHOD /path body" with "+" for spaces in values, and returns what came of it.
+func Ask(client *http.Client, host, request string) map[string]string {
+	method, path, body := http.MethodGet, "", ""
+	header := http.Header{}
+	for _, w := range strings.Fields(request) {
+		name, value, ok := strings.Cut(w, "=")
+		switch {
+		case path != "":
+			body = w
+		case w[0] == '/':
+			path = w
+		case ok:
+			header.Add(name, strings.ReplaceAll(value, "+", " "))
+		default:
+			method = w
+		}
+	}
+	req, err := http.NewRequest(method, "http://"+host+path, strings.NewReader(body)) //nolint:noctx // the client has a timeout
+	if err != nil {
+		return map[string]string{"error": err.Error()}
+	}
+	req.Header = header
+	resp, err := client.Do(req)
+	if err != nil {
+		return map[string]string{"error": "no answer"}
+	}
+	defer func() { _ = resp.Body.Close() }()
+	text, err := io.ReadAll(resp.Body)
+	o := map[string]string{"status": fmt.Sprint(resp.StatusCode), "body": string(text), "headers": show(resp.Header)}
+	if err != nil {
+		o["error"] = "cut off"
+	}
+	return o
+}

@@ -1,0 +1,57 @@
+package sidebyside
+
+import (
+	"encoding/json"
+	"os"
+	"path/filepath"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+// EDSCluster returns a cluster whose endpoints [Side.SetEndpoints] can replace.
+// Call it from Options.Edit. localities are the initial LocalityLbEndpoints.
+func (s *Side) EDSCluster(r *testmesh.Resources, name string, localities []any) map[string]any {
+	source := object{"ads": object{}}
+	if s.Name == "Envoy" { // It has no control plane, but it watches files.
+		source = object{"path_config_source": object{"path": s.writeEndpoints(name, localities)}}
+	} else {
+		r.Endpoints = append(r.Endpoints, assignment(name, localities))
+	}
+	return object{
+		"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "EDS",
+		"eds_cluster_config": object{"service_name": name, "eds_config": source},
+	}
+}
+
+// SetEndpoints replaces the endpoints of an EDSCluster. It does not wait for the
+// proxy to apply them.
+func (s *Side) SetEndpoints(name string, localities []any) {
+	s.t.Helper()
+	if s.Name == "Envoy" {
+		s.writeEndpoints(name, localities)
+		return
+	}
+	update, err := (&testmesh.Resources{Endpoints: []object{assignment(name, localities)}}).Wire()
+	must(s.t, err)
+	_, err = s.Proxy.(interface{ ControlPlane() *testmesh.ControlPlane }).ControlPlane().Push(update)
+	must(s.t, err)
+}
+
+func assignment(name string, localities []any) object {
+	return object{
+		"@type":        "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment",
+		"cluster_name": name, "endpoints": localities,
+	}
+}
+
+// writeEndpoints replaces a cluster's endpoint file and returns its path. Envoy
+// only notices a rename.
+func (s *Side) writeEndpoints(name string, localities []any) string {
+	s.t.Helper()
+	text, err := json.Marshal(object{"resources": []any{assignment(name, localities)}})
+	must(s.t, err)
+	path := filepath.Join(s.Dir, name+".json")
+	must(s.t, os.WriteFile(path+".new", text, 0o600))
+	must(s.t, os.Rename(path+".new", path))
+	return path
+}

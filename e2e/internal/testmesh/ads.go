@@ -1,0 +1,417 @@
+package testmesh
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
+
+	// The types that the resources are made of: an Any in JSON can be read only if its type is known.
+	_ "github.com/cncf/xds/go/udpa/type/v1"
+	_ "github.com/cncf/xds/go/xds/type/matcher/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/config/endpoint/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/config/listener/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/config/trace/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/file/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/cors/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/fault/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_stats/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/router/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/set_filter_state/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/http_inspector/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/original_dst/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/rbac/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/tcp_proxy/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/matching/common_inputs/network/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/path/match/uri_template/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/request_id/uuid/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/retry/host/previous_hosts/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/internal_upstream/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/raw_buffer/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/upstreams/http/v3"
+	_ "istio.io/api/envoy/extensions/stats"
+)
+
+// Type URLs on the stream.
+const (
+	typeListener = "type.googleapis.com/envoy.config.listener.v3.Listener"
+	typeCluster  = "type.googleapis.com/envoy.config.cluster.v3.Cluster"
+	typeEndpoint = "type.googleapis.com/envoy.config.endpoint.v3.ClusterLoadAssignment"
+	typeWorkload = "type.googleapis.com/istio.workload.Workload"
+)
+
+// ControlPlane answers delta ADS with a set of resources, which [ControlPlane.Push] changes.
+type ControlPlane struct {
+	discoveryv3.UnimplementedAggregatedDiscoveryServiceServer
+	server *grpc.Server
+	addr   string
+
+	mu      sync.Mutex
+	byType  map[string]*resourceSet
+	streams map[*stream]bool
+
+	// Rejected gets the NACKs of the proxy; one that is not read does not block.
+	Rejected chan string
+	// unanswered counts responses that no proxy has confirmed or refused yet.
+	unanswered atomic.Int64
+}
+
+// resourceSet is the resources of one type, in the order in which they came.
+type resourceSet struct {
+	list  []*discoveryv3.Resource
+	index map[string]int
+}
+
+func (s *resourceSet) put(r *discoveryv3.Resource) {
+	if i, ok := s.index[r.GetName()]; ok {
+		s.list[i] = r
+		return
+	}
+	s.index[r.GetName()] = len(s.list)
+	s.list = append(s.list, r)
+}
+
+// Workload is a peer as istiod describes it.
+type Workload struct {
+	Name      string
+	Address   netip.Addr
+	Account   string
+	Canonical string
+}
+
+// NewControlPlane serves r and the workloads in plaintext on a free port of 127.0.0.1 until Close.
+func NewControlPlane(r *Resources, workloads []Workload, more ...*discoveryv3.Resource) (*ControlPlane, error) {
+	all, err := r.Wire()
+	if err != nil {
+		return nil, err
+	}
+	return serve(slices.Concat(workloadResources(workloads), all, more))
+}
+
+// Wire returns the resources as they are sent, in the order in which Envoy wants to hear of them.
+func (r *Resources) Wire() (all []*discoveryv3.Resource, err error) {
+	for _, set := range []struct {
+		list []object
+		name string
+	}{{r.Clusters, "name"}, {r.Endpoints, "cluster_name"}, {r.Listeners, "name"}} {
+		for _, o := range set.list {
+			one, err := resource(o, set.name)
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, one)
+		}
+	}
+	return all, nil
+}
+
+// serve starts a control plane with these resources.
+func serve(all []*discoveryv3.Resource) (*ControlPlane, error) {
+	p := &ControlPlane{byType: map[string]*resourceSet{}, streams: map[*stream]bool{}, Rejected: make(chan string, 16)}
+	for _, r := range all {
+		p.put(r)
+	}
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return nil, err
+	}
+	p.addr = l.Addr().String()
+	p.server = grpc.NewServer()
+	discoveryv3.RegisterAggregatedDiscoveryServiceServer(p.server, p)
+	go func() { _ = p.server.Serve(l) }() // ends with Close
+	return p, nil
+}
+
+func (p *ControlPlane) put(r *discoveryv3.Resource) {
+	url := r.GetResource().GetTypeUrl()
+	if p.byType[url] == nil {
+		p.byType[url] = &resourceSet{index: map[string]int{}}
+	}
+	p.byType[url].put(r)
+}
+
+// resource makes a resource of a JSON object.
+func resource(o object, nameField string) (*discoveryv3.Resource, error) {
+	text, err := json.Marshal(o)
+	if err != nil {
+		return nil, err
+	}
+	name, _ := o[nameField].(string)
+	var a anypb.Any
+	if err := protojson.Unmarshal(text, &a); err != nil {
+		return nil, fmt.Errorf("resource %q: %w", name, err)
+	}
+	return &discoveryv3.Resource{Name: name, Resource: &a}, nil
+}
+
+func workloadResources(ws []Workload) []*discoveryv3.Resource {
+	out := make([]*discoveryv3.Resource, 0, len(ws))
+	for _, w := range ws {
+		uid := "Kubernetes//Pod/default/" + w.Name
+		out = append(out, &discoveryv3.Resource{
+			Name: uid, Version: "1", Resource: &anypb.Any{TypeUrl: typeWorkload, Value: w.marshal(uid)}})
+	}
+	return out
+}
+
+// Address is where the control plane listens.
+func (p *ControlPlane) Address() string { return p.addr }
+
+// Close ends it, and its streams.
+func (p *ControlPlane) Close() { p.server.Stop() }
+
+// Streams is the number of proxies that are connected.
+func (p *ControlPlane) Streams() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return len(p.streams)
+}
+
+// Put puts a resource in force for those who ask for it from now on.
+func (p *ControlPlane) Put(r *discoveryv3.Resource) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.put(r)
+}
+
+// Push puts resources in force and sends them to all who are connected, one response for each run of one type. It returns when
+// the first byte was about to be sent: the responses were serialised before, which is no proxy's work.
+func (p *ControlPlane) Push(rs []*discoveryv3.Resource) (time.Time, error) { return p.push(rs, nil) }
+
+func (p *ControlPlane) push(rs []*discoveryv3.Resource, gone map[string][]string) (time.Time, error) {
+	var responses []*discoveryv3.DeltaDiscoveryResponse
+	p.mu.Lock()
+	for _, r := range rs {
+		p.put(r)
+		url := r.GetResource().GetTypeUrl()
+		if n := len(responses); n == 0 || responses[n-1].GetTypeUrl() != url {
+			responses = append(responses, &discoveryv3.DeltaDiscoveryResponse{TypeUrl: url})
+		}
+		last := responses[len(responses)-1]
+		last.Resources = append(last.Resources, r)
+	}
+	for _, url := range slices.Sorted(maps.Keys(gone)) {
+		responses = append(responses, &discoveryv3.DeltaDiscoveryResponse{TypeUrl: url, RemovedResources: gone[url]})
+	}
+	streams := slices.Collect(maps.Keys(p.streams))
+	p.mu.Unlock()
+	if len(streams) == 0 {
+		return time.Time{}, errors.New("a push to nobody")
+	}
+	push := push{responses: responses, began: make(chan time.Time, len(streams))}
+	for _, s := range streams {
+		select {
+		case s.pushes <- push:
+		case <-s.rpc.Context().Done():
+			return time.Time{}, errors.New("a push to a stream that has ended")
+		}
+	}
+	select {
+	case began := <-push.began:
+		return began, nil
+	case <-streams[0].rpc.Context().Done():
+		return time.Time{}, errors.New("the stream ended within a push")
+	}
+}
+
+// Replace puts resources in force in the place of all that there were, and sends what has changed. What came first in all is sent first, and what is gone is
+// told last. The endpoints of a cluster that has changed come again, as from istiod: until then Envoy goes on with the old cluster.
+func (p *ControlPlane) Replace(all []*discoveryv3.Resource) error {
+	var changed []*discoveryv3.Resource
+	kept := map[string]bool{}
+	gone := map[string][]string{}
+	clusters := map[string]bool{} // that have changed
+	p.mu.Lock()
+	for _, r := range all {
+		url := r.GetResource().GetTypeUrl()
+		kept[url+" "+r.GetName()] = true
+		if set := p.byType[url]; set != nil {
+			if i, ok := set.index[r.GetName()]; ok && proto.Equal(set.list[i], r) && (url != typeEndpoint || !clusters[r.GetName()]) {
+				continue
+			}
+		}
+		if url == typeCluster {
+			clusters[r.GetName()] = true
+		}
+		changed = append(changed, r)
+	}
+	for url, set := range p.byType {
+		left := &resourceSet{index: map[string]int{}}
+		for _, r := range set.list {
+			if kept[url+" "+r.GetName()] {
+				left.put(r)
+			} else {
+				gone[url] = append(gone[url], r.GetName())
+			}
+		}
+		p.byType[url] = left
+	}
+	p.mu.Unlock()
+	_, err := p.push(changed, gone)
+	return err
+}
+
+// Settled tells whether every response that was sent has been answered.
+func (p *ControlPlane) Settled() bool { return p.unanswered.Load() == 0 }
+
+// push is what a stream is to send of itself.
+type push struct {
+	responses []*discoveryv3.DeltaDiscoveryResponse
+	began     chan time.Time
+}
+
+// stream is one proxy's.
+type stream struct {
+	rpc    discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer
+	nonce  int
+	pushes chan push
+}
+
+// DeltaAggregatedResources answers each first request for a type, and each name that is subscribed to, with what there is.
+// Everything else is an ACK, or a NACK, which goes to Rejected.
+func (p *ControlPlane) DeltaAggregatedResources(rpc discoveryv3.AggregatedDiscoveryService_DeltaAggregatedResourcesServer) error {
+	s := &stream{rpc: rpc, pushes: make(chan push)}
+	p.mu.Lock()
+	p.streams[s] = true
+	p.mu.Unlock()
+	defer func() {
+		p.mu.Lock()
+		delete(p.streams, s)
+		p.mu.Unlock()
+	}()
+	requests, ended := make(chan *discoveryv3.DeltaDiscoveryRequest), make(chan error, 1)
+	go func() {
+		for {
+			req, err := rpc.Recv()
+			if err != nil {
+				ended <- err
+				return
+			}
+			select {
+			case requests <- req:
+			case <-rpc.Context().Done():
+				return
+			}
+		}
+	}()
+	seen := map[string]bool{}
+	for {
+		select {
+		case err := <-ended:
+			if err == io.EOF { //nolint:errorlint // gRPC returns it bare
+				return nil
+			}
+			return err
+		case req := <-requests:
+			if req.GetResponseNonce() != "" {
+				p.unanswered.Add(-1)
+			}
+			if e := req.GetErrorDetail(); e != nil {
+				select {
+				case p.Rejected <- req.GetTypeUrl() + ": " + e.GetMessage():
+				default:
+				}
+			}
+			resp := p.answer(req, !seen[req.GetTypeUrl()])
+			seen[req.GetTypeUrl()] = true
+			if resp == nil {
+				continue
+			}
+			if err := s.send(p, nil, resp); err != nil {
+				return err
+			}
+		case push := <-s.pushes:
+			if err := s.send(p, push.began, push.responses...); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// answer returns what a request asks for; nil: nothing.
+func (p *ControlPlane) answer(req *discoveryv3.DeltaDiscoveryRequest, first bool) *discoveryv3.DeltaDiscoveryResponse {
+	names := req.GetResourceNamesSubscribe()
+	wildcard := first && len(names) == 0 || slices.Contains(names, "*")
+	if !wildcard && len(names) == 0 {
+		return nil
+	}
+	resp := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: req.GetTypeUrl()}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	set := p.byType[req.GetTypeUrl()]
+	switch {
+	case set == nil:
+	case wildcard:
+		resp.Resources = slices.Clone(set.list)
+	default:
+		for _, name := range names {
+			if i, ok := set.index[name]; ok {
+				resp.Resources = append(resp.Resources, set.list[i])
+			}
+		}
+	}
+	return resp
+}
+
+// send serialises all responses, says when it begins to send them, and sends them.
+func (s *stream) send(p *ControlPlane, began chan<- time.Time, rs ...*discoveryv3.DeltaDiscoveryResponse) error {
+	var ready []*grpc.PreparedMsg
+	for _, r := range rs {
+		s.nonce++
+		r.Nonce = strconv.Itoa(s.nonce)
+		m := &grpc.PreparedMsg{}
+		if err := m.Encode(s.rpc, r); err != nil {
+			return err
+		}
+		ready = append(ready, m)
+	}
+	if began != nil {
+		began <- time.Now()
+	}
+	for _, m := range ready {
+		p.unanswered.Add(1)
+		if err := s.rpc.SendMsg(m); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// marshal writes an istio.workload.Workload. There is no generated type in this module on purpose: istio.io/istio, which
+// other tests link, brings its own, and a process can hold a message name once.
+func (w Workload) marshal(uid string) []byte {
+	var b []byte
+	text := func(field protowire.Number, v string) {
+		b = protowire.AppendTag(b, field, protowire.BytesType)
+		b = protowire.AppendString(b, v)
+	}
+	text(1, w.Name)
+	text(2, "default") // namespace
+	text(3, string(w.Address.AsSlice()))
+	text(7, w.Account)
+	text(10, w.Canonical)
+	text(11, "v1") // canonical_revision
+	text(13, w.Canonical)
+	text(18, "Kubernetes") // cluster_id
+	text(20, uid)
+	return b
+}

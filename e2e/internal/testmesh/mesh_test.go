@@ -1,0 +1,133 @@
+package testmesh
+
+import (
+	"encoding/json"
+	"net/netip"
+	"strings"
+	"testing"
+)
+
+func testConfig() Config {
+	return Config{Listen: netip.MustParseAddr("127.0.0.3"), VIP: netip.MustParseAddr("10.96.0.1"), Pod: netip.MustParseAddr("127.0.0.2"),
+		Policy: Policy{Count: 3, Principal: true}}
+}
+
+func TestControlPlaneTakesEveryResource(t *testing.T) {
+	r, err := testConfig().Resources()
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, err := NewControlPlane(r, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer p.Close()
+	for url, want := range map[string]int{typeListener: 3, typeCluster: 4, typeEndpoint: 1} {
+		if got := len(p.byType[url].list); got != want {
+			t.Errorf("%d resources of %s, want %d", got, url, want)
+		}
+	}
+}
+
+func TestEnvoyBootstrapHasNothingOfIstio(t *testing.T) {
+	ca, err := NewCA()
+	if err != nil {
+		t.Fatal(err)
+	}
+	id, err := ca.Issue("default", "waypoint")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, err := testConfig().Resources()
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := Envoy(r, id)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, no := range []string{"istio.stats", "TypedStruct", "hashable_string", "sds-grpc", "eds_cluster_config", "@VIP@", "@POD@"} {
+		if strings.Contains(string(text), no) {
+			t.Errorf("%s is still there", no)
+		}
+	}
+	for _, yes := range []string{"io.istio.peer_principal", "connect_authority", "envoy.filters.http.rbac", "envoy.filters.http.grpc_stats", "127.0.0.2:8080"} {
+		if !strings.Contains(string(text), yes) {
+			t.Errorf("%s is missing", yes)
+		}
+	}
+}
+
+func TestOnlyTheLastPolicyMatchesTheClient(t *testing.T) {
+	text, err := Policy{Count: 3, Principal: true}.rules()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var rules struct{ Policies map[string]json.RawMessage }
+	if err := json.Unmarshal(text, &rules); err != nil {
+		t.Fatal(err)
+	}
+	if len(rules.Policies) != 3 {
+		t.Errorf("%d policies, want 3", len(rules.Policies))
+	}
+	for name, p := range rules.Policies {
+		last := name == "ns[default]-policy[allow-get]-rule[0]"
+		if got := strings.Contains(string(p), `"`+ClientSPIFFE+`"`); got != last {
+			t.Errorf("%s names the client: %v", name, got)
+		}
+		if got := strings.Contains(string(p), "/elsewhere/"); got == last {
+			t.Errorf("%s is about another path: %v", name, got)
+		}
+	}
+}
+
+func TestEachPortIsTakenByTheControlPlane(t *testing.T) {
+	for _, port := range []Port{HTTP, HTTP2, TCP} {
+		c := testConfig()
+		c.Port, c.Policy.Templates = port, true
+		r, err := c.Resources()
+		if err != nil {
+			t.Fatal(err)
+		}
+		p, err := NewControlPlane(r, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		p.Close()
+		text, err := json.Marshal(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := strings.Contains(string(text), "explicit_http_config\":{\"http2_protocol_options\":{}}"); got != (port == HTTP2) {
+			t.Errorf("port %d: the pod gets HTTP/2: %v", port, got)
+		}
+		for _, no := range map[Port][]string{TCP: {"|http|", ":method"}, HTTP: {"|tcp|"}, HTTP2: {"|tcp|"}}[port] {
+			if strings.Contains(string(text), no) {
+				t.Errorf("port %d: %s is still there", port, no)
+			}
+		}
+	}
+}
+
+func TestTelemetryIsAdded(t *testing.T) {
+	c := testConfig()
+	c.Telemetry = Telemetry{AccessLog: true, Collector: netip.MustParseAddr("127.0.0.4")}
+	r, err := c.Resources()
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, err := NewControlPlane(r, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.Close()
+	text, err := json.Marshal(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for part, want := range map[string]int{"envoy.access_loggers.file": 6, "envoy.tracers.zipkin": 1, "127.0.0.4": 1} {
+		if got := strings.Count(string(text), part); got != want {
+			t.Errorf("%s is there %d times, want %d", part, got, want)
+		}
+	}
+}

@@ -1,0 +1,87 @@
+//go:build envoy
+
+package accesslog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
+	"google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/grpc"
+
+	// The types that the configuration names, for the control plane's reading of it.
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ext_authz/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/ext_authz/v3"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+)
+
+// authorize puts the two filters into a chain that istiod makes of a policy of action CUSTOM, for paths below /authz, and returns the route of
+// these. Requests there are GET, or POST with a body.
+func authorize(hcm object, pod any) object {
+	any1 := object{"any": true}
+	rules := object{"action": "DENY", "policies": object{"istio-ext-authz-opa-ns[shop]-policy[ask]-rule[0]": object{
+		"permissions": []any{object{"url_path": object{"path": object{"prefix": "/authz/"}}}}, "principals": []any{any1}}}}
+	filters := hcm["http_filters"].([]any)
+	hcm["http_filters"] = slices.Insert(filters, 0,
+		any(object{"name": "envoy.filters.http.rbac", "typed_config": object{"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
+			"shadow_rules": rules, "shadow_rules_stat_prefix": "istio_ext_authz_"}}),
+		any(object{"name": "envoy.filters.http.ext_authz", "typed_config": object{"@type": "type.googleapis.com/envoy.extensions.filters.http.ext_authz.v3.ExtAuthz",
+			"transport_api_version": "V3", "grpc_service": object{"envoy_grpc": object{"cluster_name": "authz"}, "timeout": "10s"},
+			"with_request_body": object{"max_request_bytes": 10}, "validate_mutations": true,
+			"filter_enabled_metadata": object{"filter": "envoy.filters.http.rbac", "path": []any{object{"key": "istio_ext_authz_shadow_effective_policy_id"}},
+				"value": object{"string_match": object{"prefix": "istio-ext-authz"}}}}}))
+	return object{"name": "/authz", "match": object{"prefix": "/authz/"}, "route": object{"cluster": pod}}
+}
+
+// askAboutTCP is the filter for connections.
+var askAboutTCP = object{"name": "envoy.filters.network.ext_authz", "typed_config": object{
+	"@type": "type.googleapis.com/envoy.extensions.filters.network.ext_authz.v3.ExtAuthz", "stat_prefix": "tcp", "transport_api_version": "V3",
+	"grpc_service": object{"envoy_grpc": object{"cluster_name": "authz"}, "timeout": "10s"}}}
+
+// authorization says what the last part of a path names.
+type authorization struct {
+	servicev3.UnimplementedAuthorizationServer
+	side *sidebyside.Side
+}
+
+func (s *authorization) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
+	path, query, _ := strings.Cut(q.GetAttributes().GetRequest().GetHttp().GetPath(), "?")
+	if q.GetAttributes().GetRequest() == nil { // a connection: the service that it is for says what is wanted
+		to := q.GetAttributes().GetDestination().GetAddress().GetSocketAddress()
+		for i := range tcpServices {
+			if tcpAuthority(i) == fmt.Sprintf("%s:%d", to.GetAddress(), to.GetPortValue()) {
+				path = tcpServices[i].name
+			}
+		}
+	}
+	switch path {
+	case "tcp-authorized", "/authz/ok":
+		return &servicev3.CheckResponse{}, nil
+	case "tcp-unauthorized", "/authz/denied":
+		return &servicev3.CheckResponse{Status: &status.Status{Code: 7}, HttpResponse: &servicev3.CheckResponse_DeniedResponse{
+			DeniedResponse: &servicev3.DeniedHttpResponse{Body: "not you"}}}, nil
+	case "/authz/invalid":
+		return &servicev3.CheckResponse{HttpResponse: &servicev3.CheckResponse_OkResponse{OkResponse: &servicev3.OkHttpResponse{
+			Headers: []*corev3.HeaderValueOption{{Header: &corev3.HeaderValue{Key: "x", Value: "a\nb"}}}}}}, nil
+	case "/authz/hangs":
+		close(arrival(s.side, query))
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	return nil, errors.New("this service fails")
+}
+
+func serveAuthorization(s *sidebyside.Side) string {
+	l := s.Listen()
+	server := grpc.NewServer()
+	servicev3.RegisterAuthorizationServer(server, &authorization{side: s})
+	go func() { _ = server.Serve(l) }() // ends with the listener
+	return l.Addr().String()
+}

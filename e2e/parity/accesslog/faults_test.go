@@ -1,0 +1,472 @@
+//go:build envoy
+
+package accesslog
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"flag"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	// The types that the configuration names, for the control plane's reading of it.
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/common/fault/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/header_mutation/v3"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+func TestMain(m *testing.M) { sidebyside.Main(m) }
+
+var list = flag.Bool("differences", false, "print every difference, in the form of testdata/differences.txt, rather than fail")
+
+// compared are the operators that tell of a fault. The port of the client tells the lines apart.
+var compared = []string{
+	"RESPONSE_FLAGS", "RESPONSE_FLAGS_LONG", "RESPONSE_CODE", "RESPONSE_CODE_DETAILS", "UPSTREAM_TRANSPORT_FAILURE_REASON",
+	"CONNECTION_TERMINATION_DETAILS", "REQ(:METHOD)", "REQ(:PATH)", "PROTOCOL", "UPSTREAM_PROTOCOL", "BYTES_RECEIVED", "BYTES_SENT",
+	"UPSTREAM_REQUEST_ATTEMPT_COUNT", "UPSTREAM_CLUSTER_RAW", "UPSTREAM_HOST", "ROUTE_NAME", "GRPC_STATUS", "RESP(CONTENT-TYPE)",
+	"REQUESTED_SERVER_NAME", "ACCESS_LOG_TYPE",
+}
+
+type object = map[string]any
+
+// faultService is what the two proxies get: routes and clusters that go wrong in one way each.
+func faultService(s *sidebyside.Side, r *testmesh.Resources) {
+	for _, l := range r.Listeners {
+		switch l["name"] {
+		case "main_internal":
+			addRoutes(l, s)
+			addTCP(l, s)
+		case "connect_terminate":
+			manager(l)["access_log"] = operatorLoggers(s)
+		}
+	}
+	plain := func(name, address string, extra object) {
+		endpoints := []any{}
+		if host, port, err := net.SplitHostPort(address); err == nil { // else there are none
+			n, err := net.LookupPort("tcp", port)
+			if err != nil {
+				panic(err) // it is a number
+			}
+			endpoints = []any{object{"lb_endpoints": []any{object{"endpoint": object{"address": object{"socket_address": object{"address": host, "port_value": n}}}}}}}
+		}
+		c := object{"@type": "type.googleapis.com/envoy.config.cluster.v3.Cluster", "name": name, "type": "STATIC", "connect_timeout": "10s",
+			"load_assignment": object{"cluster_name": name, "endpoints": endpoints}}
+		maps.Copy(c, extra)
+		r.Clusters = append(r.Clusters, c)
+	}
+	const options = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
+	http2 := object{"typed_extension_protocol_options": object{options: object{
+		"@type": "type.googleapis.com/" + options, "explicit_http_config": object{"http2_protocol_options": object{}}}}}
+	plain("empty", "", nil)
+	plain("closed", s.Network+".2:1", nil)
+	plain("overflow", s.Network+".2:1", object{"circuit_breakers": object{"thresholds": []any{object{"max_requests": 0, "max_pending_requests": 0, "max_connections": 0}}}})
+	address := serveHTTP2(s)
+	plain("http2", address, http2)
+	plain("limits", serveLimits(s), http2)
+	plain("authz", serveAuthorization(s), http2)
+	plain("logs", serveLogs(s), http2)
+	plain("short", address, object{"typed_extension_protocol_options": object{options: object{
+		"@type": "type.googleapis.com/" + options, "explicit_http_config": object{"http2_protocol_options": object{}},
+		"common_http_protocol_options": object{"max_stream_duration": "1s"}}}})
+	plain("dropped", address, http2)
+	dropping(r, 1_000_000)
+	plain("nearly-dropped", address, http2)
+	dropping(r, 999_999)
+	plain("unresolved", "no-such-host.invalid:80", object{"type": "STRICT_DNS", "dns_lookup_family": "V4_ONLY", "wait_for_warm_on_init": false})
+	plain("tls", serveTLS(s), object{"transport_socket": upstreamTLS(r)})
+	plain("collector", s.Network+".2:1", nil) // nobody reads the spans: what counts is that requests have them
+}
+
+// dropping makes the cluster that was added last refuse so many of a million requests.
+func dropping(r *testmesh.Resources, millionths int) {
+	r.Clusters[len(r.Clusters)-1]["load_assignment"].(object)["policy"] = object{"drop_overloads": []any{
+		object{"category": "all", "drop_percentage": object{"numerator": millionths, "denominator": "MILLION"}}}}
+}
+
+// manager is the connection manager of a listener's first chain.
+func manager(listener object) object {
+	chain := listener["filter_chains"].([]any)[0].(object)
+	return chain["filters"].([]any)[0].(object)["typed_config"].(object)
+}
+
+// addRoutes puts routes before the one that there is, which leads to the pod.
+func addRoutes(listener object, s *sidebyside.Side) {
+	hcm := manager(listener)
+	hcm["access_log"], hcm["forward_client_cert_details"] = logger(s), "ALWAYS_FORWARD_ONLY"
+	hcm["tracing"] = object{"random_sampling": object{"value": 100}, "provider": object{"name": "zipkin", "typed_config": object{
+		"@type": "type.googleapis.com/envoy.config.trace.v3.ZipkinConfig", "collector_cluster": "collector", "collector_endpoint": "/", "collector_endpoint_version": "HTTP_JSON"}}}
+	filters := hcm["http_filters"].([]any)
+	router := filters[len(filters)-1].(object)
+	router["typed_config"].(object)["strict_check_headers"] = []any{"x-envoy-max-retries"}
+	hcm["http_filters"] = append(filters[:len(filters)-1], object{"name": "state", "typed_config": object{
+		"@type": "type.googleapis.com/envoy.extensions.filters.http.set_filter_state.v3.Config", "on_request_headers": []any{object{
+			"object_key": "my.text", "factory_key": "envoy.string", "format_string": object{"text_format_source": object{"inline_string": "%REQ(x-state?:path)%"}}}}}}, object{"name": "retries", "typed_config": object{
+		"@type": "type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation", "mutations": object{
+			"request_mutations": []any{object{"append": object{"header": object{"key": "x-envoy-max-retries", "value": "%REQ(x-retries)%"}}}}}}}, router)
+	vhost := hcm["route_config"].(object)["virtual_hosts"].([]any)[0].(object)
+	vhost["domains"], vhost["metadata"] = []any{"helloworld:8080"}, someMetadata("virtual host")
+	routes := vhost["routes"].([]any)
+	routes[0].(object)["metadata"] = someMetadata("route")
+	pod := routes[0].(object)["route"].(object)["cluster"]
+	var added []any
+	route := func(path string, action object) {
+		o := object{"name": path, "match": object{"prefix": path}}
+		if action["cluster"] != nil {
+			o["route"] = action
+		} else {
+			maps.Copy(o, action)
+		}
+		added = append(added, o)
+	}
+	const fault = "type.googleapis.com/envoy.extensions.filters.http.fault.v3.HTTPFault"
+	all := object{"numerator": 100}
+	route("/no-cluster", object{"cluster": "not-there"})
+	route("/empty", object{"cluster": "empty"})
+	route("/closed", object{"cluster": "closed"})
+	route("/retried-closed", object{"cluster": "closed", "retry_policy": object{"retry_on": "connect-failure", "num_retries": 1}})
+	route("/overflow", object{"cluster": "overflow"})
+	route("/http2", object{"cluster": "http2"})
+	route("/short", object{"cluster": "short"})
+	route("/dropped", object{"cluster": "dropped"})
+	route("/nearly-dropped", object{"cluster": "nearly-dropped"})
+	route("/unresolved", object{"cluster": "unresolved"})
+	route("/max-duration", object{"cluster": pod, "timeout": "0s", "max_stream_duration": object{"max_stream_duration": "1s"}})
+	route("/timeout", object{"cluster": pod, "timeout": "1s"})
+	route("/per-try", object{"cluster": pod, "retry_policy": object{"retry_on": "5xx", "num_retries": 1, "per_try_timeout": "0.5s"}})
+	route("/status/503/retried", object{"cluster": pod, "retry_policy": object{"retry_on": "5xx", "num_retries": 2}})
+	route("/idle", object{"cluster": pod, "timeout": "0s", "idle_timeout": "1s"})
+	route("/rewritten", object{"cluster": pod, "prefix_rewrite": "/elsewhere", "host_rewrite_literal": "other:80"})
+	route("/tls", object{"cluster": "tls"})
+	route("/direct", object{"direct_response": object{"status": 418, "body": object{"inline_string": "teapot"}}})
+	route("/redirect", object{"redirect": object{"path_redirect": "/elsewhere"}})
+	added = append(added,
+		object{"name": "abort", "match": object{"prefix": "/abort"}, "route": object{"cluster": pod}, "typed_per_filter_config": object{
+			"envoy.filters.http.fault": object{"@type": fault, "abort": object{"http_status": 555, "percentage": all}}}},
+		object{"name": "delay", "match": object{"prefix": "/delay"}, "route": object{"cluster": pod}, "typed_per_filter_config": object{
+			"envoy.filters.http.fault": object{"@type": fault, "delay": object{"fixed_delay": "0.05s", "percentage": all}}}})
+	added = append(append(added, limits(hcm, pod)...), authorize(hcm, pod))
+	vhost["routes"] = append(added, routes...)
+}
+
+// The services of TCP, one for each fault.
+var tcpServices = []struct {
+	name, cluster string
+	extra         object
+}{
+	{"tcp", "", nil}, {"tcp-empty", "empty", nil}, {"tcp-closed", "closed", object{"max_connect_attempts": 2}}, {"tcp-no-cluster", "not-there", nil},
+	{"tcp-overflow", "overflow", nil}, {"tcp-duration", "", object{"max_downstream_connection_duration": "2s"}}, {"tcp-idle", "", object{"idle_timeout": "2s"}},
+	{"tcp-authorized", "", nil}, {"tcp-unauthorized", "", nil}, {"tcp-authz-fails", "", nil},
+	{resetting, "", nil},
+	{unconfigured, "", nil},
+}
+
+// resetting is a service whose pod answers, and then resets the connection.
+const resetting = "tcp-reset"
+
+// unconfigured is a service of HTTP, one of whose filters has no configuration: that was to come by itself (ECDS), and does not.
+const unconfigured = "unconfigured"
+
+func addUnconfigured(s *sidebyside.Side) object {
+	source := object{"ads": object{}, "initial_fetch_timeout": "0.1s", "resource_api_version": "V3"}
+	if s.Name == "Envoy" { // it has no control plane here
+		file := filepath.Join(s.Dir, "extensions.yaml")
+		if err := os.WriteFile(file, []byte("resources: []\n"), 0o600); err != nil {
+			panic(err)
+		}
+		source = object{"path_config_source": object{"path": file}, "initial_fetch_timeout": "0.1s", "resource_api_version": "V3"}
+	}
+	return object{"name": "envoy.filters.network.http_connection_manager", "typed_config": object{
+		"@type":       "type.googleapis.com/envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager",
+		"stat_prefix": unconfigured, "access_log": logger(s),
+		"route_config": object{"name": unconfigured, "virtual_hosts": []any{object{"name": "all", "domains": []any{"*"}, "routes": []any{
+			object{"name": "default", "match": object{"prefix": "/"}, "direct_response": object{"status": 200}}}}}},
+		"http_filters": []any{
+			object{"name": "extensions.istio.io/trafficextension/default.missing", "config_discovery": object{"config_source": source, "type_urls": []any{"type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC"}}},
+			object{"name": "envoy.filters.http.router", "typed_config": object{"@type": "type.googleapis.com/envoy.extensions.filters.http.router.v3.Router"}}},
+	}}
+}
+
+func tcpAuthority(i int) string { return fmt.Sprintf("10.96.3.%d:8080", i+1) }
+
+func addTCP(listener object, s *sidebyside.Side) {
+	chains := listener["filter_chains"].([]any)
+	pod := chains[0].(object)["name"]
+	ranges := listener["filter_chain_matcher"].(object)["matcher_tree"].(object)["custom_match"].(object)["typed_config"].(object)
+	match := ranges["range_matchers"].([]any)
+	for i, t := range tcpServices {
+		cluster := any(t.cluster)
+		if t.cluster == "" {
+			cluster = pod
+		}
+		proxy := object{"@type": "type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy", "stat_prefix": t.name, "cluster": cluster, "access_log": logger(s)}
+		maps.Copy(proxy, t.extra)
+		filters := []any{object{"name": "envoy.filters.network.tcp_proxy", "typed_config": proxy}}
+		if strings.Contains(t.name, "auth") {
+			filters = slices.Insert(filters, 0, any(askAboutTCP))
+		}
+		if t.name == unconfigured {
+			filters = []any{addUnconfigured(s)}
+		}
+		chains = append(chains, object{"name": t.name, "filters": filters})
+		b, err := json.Marshal(match[0])
+		if err != nil {
+			panic(err) // it came from JSON
+		}
+		host, _, _ := net.SplitHostPort(tcpAuthority(i))
+		text := strings.NewReplacer(fmt.Sprint(pod), t.name, "10.96.0.1", host).Replace(string(b))
+		var m any
+		if err := json.Unmarshal([]byte(text), &m); err != nil {
+			panic(err)
+		}
+		match = append(match, m)
+	}
+	listener["filter_chains"], ranges["range_matchers"] = chains, match
+}
+
+func logFile(s *sidebyside.Side) string { return filepath.Join(s.Dir, "log") }
+
+func logger(s *sidebyside.Side) []any {
+	format := object{"port": "%DOWNSTREAM_REMOTE_PORT%"}
+	for _, op := range compared {
+		format[op] = "%" + op + "%"
+	}
+	return append(slices.Concat(operatorLoggers(s), filterLoggers(s), shapeLoggers(s), serviceLoggers()), fileLogger(logFile(s), object{"json_format": format}))
+}
+
+func fileLogger(path string, format object) object {
+	return object{"name": "file", "typed_config": object{
+		"@type": "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog", "path": path, "log_format": format}}
+}
+
+// fault is one of testdata/faults.txt.
+type fault struct {
+	name, kind, what string
+	flags            string // that Envoy logs
+}
+
+func faults(t *testing.T) (all []fault) {
+	t.Helper()
+	f, err := os.Open("testdata/faults.txt")
+	must(t, err)
+	defer func() { _ = f.Close() }() // read only
+	for lines := bufio.NewScanner(f); lines.Scan(); {
+		if line := lines.Text(); line != "" && !strings.HasPrefix(line, "#") {
+			parts := strings.Split(line, " | ")
+			if len(parts) != 4 {
+				t.Fatalf("testdata/faults.txt: %q is not “name | kind | what | flags”", line)
+			}
+			all = append(all, fault{parts[0], parts[1], parts[2], parts[3]})
+		}
+	}
+	return all
+}
+
+// produce makes a fault happen, on a connection of its own, and returns the client's port.
+func produce(s *sidebyside.Side, f fault) (port int, err error) {
+	c := s.Client() // whose connection stays open until the test ends: its port is to be nobody else's
+	method, path, _ := strings.Cut(f.what, " ")
+	switch f.kind {
+	case "http", "http2", "grpc", "leaves", "leaves2", unconfigured:
+		authority := sidebyside.Authority
+		if f.kind == unconfigured {
+			authority = tcpAuthority(len(tcpServices) - 1)
+		}
+		client := c.HTTP(authority, f.kind == "http2" || f.kind == "grpc" || f.kind == "leaves2")
+		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		defer cancel()
+		if strings.HasPrefix(f.kind, "leaves") {
+			_, query, _ := strings.Cut(f.what, "?")
+			go func() {
+				<-arrival(s, query)
+				cancel()
+			}()
+		}
+		path, body, hasBody := strings.Cut(path, " ")
+		var reader io.Reader
+		if hasBody {
+			reader = strings.NewReader(body)
+		}
+		req, err := http.NewRequestWithContext(ctx, method, "http://helloworld:8080"+path, reader)
+		if err != nil {
+			return 0, err
+		}
+		if f.kind == "grpc" {
+			req.Header.Set("Content-Type", "application/grpc")
+			req.Header.Set("Te", "trailers")
+		}
+		resp, err := client.Do(req)
+		if err == nil {
+			if _, err := io.ReadFull(resp.Body, make([]byte, len("half"))); err == nil {
+				arrive(s, path)
+			}
+			_, _ = io.Copy(io.Discard, resp.Body) // it may be cut off
+			_ = resp.Body.Close()
+		}
+		if f.kind != "leaves2" { // the end of the tunnel could overtake its RST_STREAM
+			client.CloseIdleConnections()
+		}
+	case "raw":
+		conn, err := c.Tunnel(sidebyside.Authority)
+		if err != nil {
+			return 0, err
+		}
+		defer func() { _ = conn.Close() }()
+		if _, err := io.WriteString(conn, strings.NewReplacer(`\r`, "\r", `\n`, "\n", `\0`, "\x00", `\t`, "\t", `\xff`, "\xff", `\x7f`, "\x7f", `\x01`, "\x01").Replace(f.what)); err != nil {
+			return 0, err
+		}
+		late := time.AfterFunc(patience, func() { _ = conn.Close() })
+		defer late.Stop()
+		_, _ = conn.Read(make([]byte, 1)) // the connection may end without an answer
+		late.Reset(time.Second)           // of those whose connection is kept
+		_, _ = io.Copy(io.Discard, conn)  // the answer, and the end
+	case "tcp":
+		i := slices.IndexFunc(tcpServices, func(t struct {
+			name, cluster string
+			extra         object
+		}) bool {
+			return t.name == f.what
+		})
+		conn, err := c.Tunnel(tcpAuthority(i))
+		if err != nil {
+			return c.Port(), nil //nolint:nilerr // a tunnel that ends at once is one way to say it
+		}
+		_ = conn.SetDeadline(time.Now().Add(patience))
+		text := "x"
+		if f.what == resetting {
+			text += resetting
+		}
+		_, _ = io.WriteString(conn, text)
+		_, err = conn.Read(make([]byte, 10))
+		if f.what == resetting {
+			_, _ = io.WriteString(conn, "x") // it may go
+		}
+		if err == nil && f.what != "tcp" && f.what != "tcp-authorized" { // until the proxy ends it
+			_, _ = io.Copy(io.Discard, conn)
+		}
+		_ = conn.Close()
+	default:
+		return 0, fmt.Errorf("fault %s: unknown kind %q", f.name, f.kind)
+	}
+	return c.Port(), nil
+}
+
+// Each fault really happens, through Envoy and through us, and both log the same of it; and so does each operator.
+func TestSameLinesAsEnvoy(t *testing.T) {
+	all := faults(t)
+	arrived.Clear()
+	operatorFormats = readFixtures(t)
+	logFilters = readFilters(t)
+	shapes = readShapes(t)
+	lab := sidebyside.Start(t, sidebyside.Options{Edit: faultService, Serve: pod, Method: "GET"})
+	ports := map[*sidebyside.Side]map[string]int{lab.Envoy: {}, lab.Ours: {}}
+	lab.Both(func(s *sidebyside.Side) {
+		var mu sync.Mutex
+		var wg sync.WaitGroup
+		some := make(chan struct{}, 6) // so many at once: more would make the short timeouts too short on a busy machine
+		for _, f := range all {
+			some <- struct{}{}
+			wg.Go(func() { // they do not touch each other, and some take a while
+				defer func() { <-some }()
+				port, err := produce(s, f)
+				if err != nil {
+					t.Errorf("%s: %s: %v", s.Name, f.name, err)
+				}
+				mu.Lock()
+				ports[s][f.name] = port
+				mu.Unlock()
+			})
+		}
+		wg.Wait()
+	})
+	settle(lab, all, ports)
+	lab.Each(func(s *sidebyside.Side) { ports[s]["connect"] = ports[s]["ok"] })
+	t.Run("operators", func(t *testing.T) { compareOperators(t, operatorFormats, lab, ports) })
+	t.Run("filters", func(t *testing.T) { compareFilters(t, lab, ports) })
+	t.Run("shapes", func(t *testing.T) { compareShapes(t, lab, ports) })
+	t.Run("services", func(t *testing.T) { compareServices(t, all, lab, ports) })
+	t.Run("flags", func(t *testing.T) { compareFaults(t, all, lab, ports) })
+}
+
+// compareFaults holds the lines of the two sides against each other.
+func compareFaults(t *testing.T, all []fault, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
+	known := sidebyside.ReadDifferences(t, "testdata/differences.txt")
+	theirs, ours := byPort(t, lab.Envoy), byPort(t, lab.Ours)
+	for _, f := range all {
+		a, b := theirs[ports[lab.Envoy][f.name]], ours[ports[lab.Ours][f.name]]
+		if a == nil {
+			a = object{}
+		}
+		if b == nil {
+			b = object{}
+		}
+		for _, op := range append([]string{"lines"}, compared...) {
+			x, y := lab.Envoy.Neutral(show(a[op])), lab.Ours.Neutral(show(b[op]))
+			if op == "RESPONSE_FLAGS" && x != f.flags {
+				t.Errorf("%s: Envoy logs the flags %s, testdata/faults.txt says %s", f.name, x, f.flags)
+			}
+			if x == y || known.Has(f.name, op, x, y) {
+				continue
+			}
+			if *list {
+				fmt.Printf("%s | %s | %s | %s\n", f.name, op, x, y)
+			} else {
+				t.Errorf("%s: %s: Envoy logs %s, we %s", f.name, op, x, y)
+			}
+		}
+	}
+	known.AllSeen(t)
+}
+
+func logLines(t *testing.T, file string) []string {
+	t.Helper()
+	content, err := os.ReadFile(file) //nolint:gosec // of this test
+	must(t, err)
+	return strings.Split(strings.TrimSpace(string(content)), "\n")
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func show(v any) string {
+	if v == nil {
+		return "-"
+	}
+	return fmt.Sprint(v)
+}
+
+// byPort reads the lines of a side; "lines" is how many a client has.
+func byPort(t *testing.T, s *sidebyside.Side) map[int]object {
+	t.Helper()
+	out := map[int]object{}
+	for _, line := range logLines(t, logFile(s)) {
+		var o object
+		if err := json.Unmarshal([]byte(line), &o); err != nil {
+			t.Fatalf("not JSON: %v: %s", err, line)
+		}
+		n, _ := o["port"].(float64)
+		port := int(n)
+		o["lines"] = 1
+		if before := out[port]; before != nil {
+			o["lines"] = before["lines"].(int) + 1
+		}
+		out[port] = o
+	}
+	return out
+}

@@ -1,0 +1,98 @@
+//go:build envoy
+
+package accesslog
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"strings"
+	"testing"
+
+	// The type of the filter by expression, for the control plane's reading of it.
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/filters/cel/v3"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+)
+
+// logFilter is one of testdata/filters.txt.
+type logFilter struct {
+	name   string
+	filter object
+}
+
+// logFilters are set by the test before the proxies start.
+var logFilters []logFilter
+
+func readFilters(t *testing.T) (all []logFilter) {
+	t.Helper()
+	text, err := os.ReadFile("testdata/filters.txt")
+	must(t, err)
+	for line := range strings.SplitSeq(strings.TrimSpace(string(text)), "\n") {
+		name, filter, ok := strings.Cut(line, " | ")
+		if !ok || strings.HasPrefix(line, "#") {
+			continue
+		}
+		f := logFilter{name: name}
+		if err := json.Unmarshal([]byte(filter), &f.filter); err != nil {
+			t.Fatalf("testdata/filters.txt: %s: %v", name, err)
+		}
+		all = append(all, f)
+	}
+	return all
+}
+
+func filterFile(s *sidebyside.Side, i int) string {
+	return filepath.Join(s.Dir, "filter"+strconv.Itoa(i))
+}
+
+// filterLoggers log the clients' ports, one logger for each filter.
+func filterLoggers(s *sidebyside.Side) (all []any) {
+	for i, f := range logFilters {
+		l := fileLogger(filterFile(s, i), object{"text_format_source": object{"inline_string": "%DOWNSTREAM_REMOTE_PORT%\n"}})
+		l["filter"] = f.filter
+		all = append(all, l)
+	}
+	return all
+}
+
+// malformed are the requests of which Envoy's codec takes back what it has read; see testdata/differences.txt.
+var malformed = regexp.MustCompile("^(bad-(header|length|version)|nul|absolute-path|no-host-header)$")
+
+// compareFilters looks which requests passed each filter.
+func compareFilters(t *testing.T, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
+	for i, f := range logFilters {
+		passed := map[*sidebyside.Side]map[string]bool{}
+		lab.Each(func(s *sidebyside.Side) {
+			lines := map[string]bool{}
+			for _, line := range logLines(t, filterFile(s, i)) {
+				lines[line] = true
+			}
+			passed[s] = map[string]bool{}
+			for name, port := range ports[s] {
+				if lines[strconv.Itoa(port)] {
+					passed[s][name] = true
+				}
+			}
+		})
+		var all, differ []string
+		for name := range ports[lab.Envoy] {
+			theirs, ours := passed[lab.Envoy][name], passed[lab.Ours][name]
+			if theirs != ours && !malformed.MatchString(name) {
+				differ = append(differ, fmt.Sprintf("%s: Envoy logs it: %v, we: %v", name, theirs, ours))
+			}
+			if theirs {
+				all = append(all, name)
+			}
+		}
+		if len(differ) > 0 {
+			t.Errorf("filter %q: %s", f.name, strings.Join(differ, "; "))
+		}
+		if len(all) == 0 && !strings.HasPrefix(f.name, "none") || len(all) == len(ports[lab.Envoy]) && !strings.HasPrefix(f.name, "all") {
+			t.Errorf("filter %q says nothing: Envoy logs %d of %d requests", f.name, len(all), len(ports[lab.Envoy]))
+		}
+	}
+}

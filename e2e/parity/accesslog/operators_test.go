@@ -1,0 +1,249 @@
+//go:build envoy
+
+package accesslog
+
+import (
+	"context"
+	"encoding/json"
+	"flag"
+	"io"
+	"net/http"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	// The types that the configuration names, for the control plane's reading of it.
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/formatter/req_without_query/v3"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+var record = flag.Bool("record", false, "write the values that Envoy and we log to testdata/operators.txt")
+
+// shown are the requests of testdata/faults.txt whose values the fixtures have. "connect" is the CONNECT of the first.
+var shown = []string{
+	"ok", "odd", "ok-2", "ok-upstream-2", "grpc-ok", "grpc-status", "denied-with-body", "direct-response", "rewritten", "tls",
+	"closed-retried", "timeout", "tcp", "tcp-closed", "connect",
+}
+
+// overHTTP2 are those of them that go over HTTP/2 on either side.
+var overHTTP2 = map[string]bool{"ok-2": true, "ok-upstream-2": true, "grpc-ok": true, "grpc-status": true, "connect": true}
+
+// The ports of the applications that no tunnel leads to: the same on both sides, so that values are.
+const http2Port, tlsPort = 8081, 8443
+
+// forms are the four ways in which a format is written.
+var forms = []struct {
+	name       string
+	json, omit bool
+}{{"json", true, false}, {"text", false, false}, {"json without empty values", true, true}, {"text without empty values", false, true}}
+
+// separator parts the values of a line of text.
+const separator = " ¦ "
+
+// operatorFormats are set by the test before the proxies start.
+var operatorFormats []*fixture
+
+// operatorLoggers log every operator, in each form to a file of its own.
+func operatorLoggers(s *sidebyside.Side) (all []any) {
+	for _, form := range forms {
+		var names []string
+		object := object{}
+		for _, f := range operatorFormats {
+			names = append(names, f.format)
+			object[f.format] = f.format
+		}
+		format := map[string]any{"omit_empty_values": form.omit, "formatters": []any{map[string]any{"name": "envoy.formatter.req_without_query",
+			"typed_config": map[string]any{"@type": "type.googleapis.com/envoy.extensions.formatter.req_without_query.v3.ReqWithoutQuery"}}}}
+		if form.json {
+			object["port"] = "%DOWNSTREAM_REMOTE_PORT%"
+			format["json_format"] = object
+		} else {
+			format["text_format_source"] = map[string]any{"inline_string": strings.Join(append([]string{"%DOWNSTREAM_REMOTE_PORT%"}, names...), separator) + "\n"}
+		}
+		all = append(all, fileLogger(filepath.Join(s.Dir, form.name), format))
+	}
+	return all
+}
+
+// someMetadata has a value of each kind.
+func someMetadata(where string) object {
+	return object{"filter_metadata": object{"test": object{
+		"where": where, "number": 1.5, "whole": 7, "yes": true, "none": nil, "list": []any{"a", 1, object{"in": "list"}},
+		"deep": object{"er": object{"est": "below " + where}},
+	}}}
+}
+
+// upstreamTLS is the transport socket of HBONE connections, for one that is none.
+func upstreamTLS(r *testmesh.Resources) object {
+	for _, c := range r.Clusters {
+		if c["name"] == "connect_originate" {
+			b, err := json.Marshal(c["transport_socket"])
+			if err != nil {
+				panic(err) // it came from JSON
+			}
+			var socket object
+			if err := json.Unmarshal(b, &socket); err != nil {
+				panic(err)
+			}
+			config := socket["typed_config"].(object)
+			config["sni"] = "pod.example"
+			delete(config["common_tls_context"].(object), "alpn_protocols")
+			return socket
+		}
+	}
+	panic("no cluster connect_originate")
+}
+
+// serveTLS is an application behind TLS of its own.
+func serveTLS(s *sidebyside.Side) string {
+	l := s.ListenOn(tlsPort)
+	server := &http.Server{TLSConfig: s.PodTLS(), Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { //nolint:gosec // of this test
+		_, _ = io.WriteString(w, "ok")
+	})}
+	go func() { _ = server.ServeTLS(l, "", "") }() // ends with the listener
+	return l.Addr().String()
+}
+
+// compareOperators holds the logged values against the fixtures, or writes these.
+func compareOperators(t *testing.T, all []*fixture, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
+	theirs, ours := operatorLines(t, lab.Envoy, all), operatorLines(t, lab.Ours, all)
+	for _, f := range all {
+		if *record {
+			f.theirs, f.ours = map[string]string{}, map[string]string{}
+		}
+		for _, name := range shown {
+			a := f.neutral(lab.Envoy, theirs, 0, name, ports[lab.Envoy][name])
+			b := f.neutral(lab.Ours, ours, 0, name, ports[lab.Ours][name])
+			if *record {
+				f.theirs[name] = a
+				if b != a {
+					f.ours[name] = b
+				}
+				continue
+			}
+			wantA, wantB := f.want(name)
+			if a != wantA {
+				t.Errorf("%s of %s: Envoy logs %s, %s says %s", f.format, name, a, operatorFile, wantA)
+			}
+			if b != wantB {
+				t.Errorf("%s of %s: we log %s, want %s", f.format, name, b, wantB)
+			}
+		}
+		if len(f.ours) > 0 && len(f.why) == 0 {
+			t.Errorf("%s: ours differs from Envoy, and %s does not say why", f.format, operatorFile)
+		}
+		// The other forms are equal wherever JSON is.
+		for i := 1; i < len(forms); i++ {
+			for name := range ports[lab.Envoy] {
+				if theirs[0][name] != nil {
+					continue
+				}
+				a, b := f.neutral(lab.Envoy, theirs, 0, name, ports[lab.Envoy][name]), f.neutral(lab.Ours, ours, 0, name, ports[lab.Ours][name])
+				if a != b {
+					continue
+				}
+				if (name == "tcp-authz-fails" || name == "tcp-unauthorized") && strings.HasPrefix(f.format, "%UPSTREAM_") {
+					continue // Envoy has dialled the endpoint by the time it refuses the client, and ours has not: docs/reference/envoy-differences.md
+				}
+				a, b = f.neutral(lab.Envoy, theirs, i, name, ports[lab.Envoy][name]), f.neutral(lab.Ours, ours, i, name, ports[lab.Ours][name])
+				if a != b && (forms[i].json || f.format != "%QUERY_PARAM(ctl)%") { // docs/reference/envoy-differences.md: control characters
+					t.Errorf("%s of %s as %s: Envoy logs %s, we %s", f.format, name, forms[i].name, a, b)
+					break // the others are likely to differ in the same way
+				}
+			}
+		}
+	}
+	if *record {
+		writeFixtures(t, all, shown)
+	}
+}
+
+// values are those of one request's line, by format, as JSON.
+type values map[string]string
+
+// operatorLines reads the logs of a side: by form, then by the client's port ("connect" and the port for a CONNECT).
+func operatorLines(t *testing.T, s *sidebyside.Side, all []*fixture) []map[string]values {
+	t.Helper()
+	out := make([]map[string]values, len(forms))
+	for i, form := range forms {
+		out[i] = map[string]values{}
+		for _, line := range logLines(t, filepath.Join(s.Dir, form.name)) {
+			v := values{}
+			if form.json {
+				var o map[string]json.RawMessage
+				if err := json.Unmarshal([]byte(line), &o); err != nil {
+					t.Fatalf("%s: not JSON: %v: %s", s.Name, err, line)
+				}
+				for key, value := range o {
+					v[key] = string(value)
+				}
+			} else {
+				parts := strings.Split(line, separator)
+				if len(parts) != len(all)+1 {
+					t.Fatalf("%s: a line has %d values for %d operators: %s", s.Name, len(parts), len(all)+1, line)
+				}
+				v["port"] = parts[0]
+				for j, f := range all {
+					v[f.format] = strconv.Quote(parts[j+1])
+				}
+			}
+			key := v["port"]
+			if method := v["%REQ(:METHOD)%"]; method == `"CONNECT"` {
+				key = "connect " + key
+			}
+			out[i][key] = v
+		}
+	}
+	return out
+}
+
+// neutral is an operator's value of a request without what differs from run to run.
+func (f *fixture) neutral(s *sidebyside.Side, lines []map[string]values, form int, request string, port int) string {
+	key := strconv.Itoa(port)
+	if request == "connect" {
+		key = "connect " + key
+	}
+	line, ok := lines[form][key]
+	if !ok {
+		return "no line"
+	}
+	v, ok := line[f.format]
+	if !ok {
+		return "left out"
+	}
+	if f.class == "packed" && overHTTP2[request] || (f.class == "size" || f.class == "tunnel") && request == "connect" {
+		return classes["number"](v)
+	}
+	if f.class == "size" || f.class == "packed" && strings.HasPrefix(f.format, "%DOWNSTREAM") && strings.HasSuffix(f.format, "_SENT%") {
+		// One answer takes 0 ms, another 12.
+		took := strings.Trim(lines[0][key]["%RESP(x-envoy-upstream-service-time)%"], `"`)
+		if n, err := strconv.Atoi(strings.Trim(v, `"`)); err == nil && n > 0 && took != "null" && took != "" {
+			return strings.ReplaceAll(v, strconv.Itoa(n), strconv.Itoa(n-len(took)+1))
+		}
+	}
+	return classes[f.class](s.Neutral(v))
+}
+
+// settle ends both proxies when they have written. Envoy writes its files when it ends; ours is killed, and writes each of them once a second. So the test waits until
+// the log services have heard of all faults, and then for longer than that second.
+func settle(lab *sidebyside.Lab, all []fault, ports map[*sidebyside.Side]map[string]int) {
+	end := time.Now().Add(patience) // what is missing then, the comparisons name
+	lab.Each(func(s *sidebyside.Side) {
+		for !reported(s, all, ports[s]) && time.Now().Before(end) {
+			time.Sleep(20 * time.Millisecond)
+		}
+	})
+	// Each look asks the admin port, so that no time counts in which the proxy does not run.
+	admin := lab.Ours.Proxy.(interface {
+		Admin(ctx context.Context, method, path string) ([]byte, error)
+	})
+	for range 15 {
+		time.Sleep(100 * time.Millisecond)
+		_, _ = admin.Admin(context.Background(), http.MethodGet, "/ready") // a proxy that has ended fails the test when it is stopped
+	}
+	lab.Each((*sidebyside.Side).Stop)
+}

@@ -1,0 +1,149 @@
+//go:build envoy
+
+package accesslog
+
+import (
+	"io"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+)
+
+// arrived lets pod and client wait for each other, on each side. The channel of a query is closed when the pod hangs in that request. The channel of a path is
+// closed when the client has the beginning of its answer.
+var arrived sync.Map
+
+func arrival(s *sidebyside.Side, query string) chan struct{} {
+	c, _ := arrived.LoadOrStore(s.Name+"?"+query, make(chan struct{}))
+	return c.(chan struct{})
+}
+
+// arrive tells the pod that the client has the beginning of its answer. Several may ask for the same path.
+func arrive(s *sidebyside.Side, path string) {
+	if _, again := arrived.LoadOrStore(s.Name+" has "+path, nil); !again {
+		close(arrival(s, path))
+	}
+}
+
+// awaitClient returns when the client that has asked for a path has the beginning of its answer: the proxy has passed that on.
+func awaitClient(s *sidebyside.Side, path string) {
+	select {
+	case <-arrival(s, path):
+	case <-time.After(patience): // the logs differ then
+	}
+}
+
+// patience is how long a client waits for an answer.
+const patience = 15 * time.Second
+
+// pod is the application: the last part of a path is what it does.
+func pod(s *sidebyside.Side, c *sidebyside.Conn) {
+	if b, err := c.Peek(1); err == nil && b[0] == 'x' { // a TCP client
+		if c.Buffered() == len(resetting)+1 {
+			_, _ = io.WriteString(c, "x") // it may go
+			_, _ = c.Discard(c.Buffered())
+			_, _ = c.Peek(1) // so that it has been passed on
+			c.Reset()
+			return
+		}
+		_, _ = io.Copy(c, c.Reader) // it may go
+		return
+	}
+	c.ServeHTTP1(func(r *http.Request) bool {
+		say := func(text string) bool {
+			_, err := io.WriteString(c, text)
+			return err == nil
+		}
+		switch word := r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:]; word {
+		case "hang": // until the proxy gives up
+			if r.URL.RawQuery != "" {
+				close(arrival(s, r.URL.RawQuery))
+			}
+			_, _ = c.Peek(1)
+			return false
+		case "close":
+			return false
+		case "reset":
+			c.Reset()
+			return false
+		case "cut":
+			say("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
+			return false
+		case "cut-reset":
+			say("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
+			awaitClient(s, r.URL.Path)
+			c.Reset()
+			return false
+		case "garbage":
+			return say("HELLO\r\n\r\n")
+		case "hang-in-body":
+			say("HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf")
+			if r.URL.RawQuery != "" {
+				awaitClient(s, r.URL.RequestURI())
+				close(arrival(s, r.URL.RawQuery))
+			}
+			_, _ = c.Peek(1)
+			return false
+		case "page": // of an application that does not speak gRPC
+			say("HTTP/1.1 503 No\r\ncontent-type: text/html\r\ncontent-length: 2\r\nconnection: close\r\n\r\nno")
+			return false
+		case "early":
+			say("HTTP/1.1 103 Early Hints\r\nlink: </a>\r\n\r\nHTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\nconnection: close\r\n\r\n2\r\nok\r\n0\r\nx-sum: 1\r\n\r\n")
+			return false
+		case "websocket", "websocket-stays":
+			say("HTTP/1.1 101 Switching Protocols\r\nupgrade: websocket\r\nconnection: upgrade\r\n\r\nhello")
+			if word == "websocket-stays" {
+				_, _ = io.Copy(io.Discard, c.Reader) // until the client has gone
+			}
+			return false
+		case "retried", "503":
+			say("HTTP/1.1 503 No\r\ncontent-length: 2\r\nconnection: close\r\n\r\nno")
+			return false
+		}
+		if _, err := io.Copy(io.Discard, r.Body); err == nil {
+			say("HTTP/1.1 200 OK\r\ncontent-length: 2\r\nconnection: close\r\n\r\nok")
+		}
+		return false // a kept connection that ends would be tried again (docs/reference/envoy-differences.md), and which request meets it is chance
+	})
+}
+
+// serveHTTP2 is an application that speaks HTTP/2 without TLS, outside of HBONE.
+func serveHTTP2(s *sidebyside.Side) string {
+	l := s.ListenOn(http2Port)
+	protocols := new(http.Protocols)
+	protocols.SetUnencryptedHTTP2(true)
+	server := &http.Server{Protocols: protocols, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { //nolint:gosec // of this test
+		_, _ = io.Copy(io.Discard, r.Body) // an error shows in the answer
+		switch r.URL.Path[strings.LastIndexByte(r.URL.Path, '/')+1:] {
+		case "hang":
+			<-r.Context().Done()
+		case "hang-in-body":
+			_, _ = io.WriteString(w, "half")
+			_ = http.NewResponseController(w).Flush()
+			<-r.Context().Done()
+		case "reset":
+			panic(http.ErrAbortHandler)
+		case "cut":
+			_, _ = io.WriteString(w, "half")
+			_ = http.NewResponseController(w).Flush()
+			awaitClient(s, r.URL.Path)
+			panic(http.ErrAbortHandler)
+		case "grpc":
+			w.Header().Set("Content-Type", "application/grpc")
+			w.Header().Set("Trailer", "Grpc-Status, Grpc-Message")
+			_, _ = w.Write([]byte{0, 0, 0, 0, 0})
+			w.Header().Set("Grpc-Status", "0")
+		case "grpc-fails":
+			w.Header().Set("Content-Type", "application/grpc")
+			w.Header().Set("Grpc-Status", "14")
+			w.Header().Set("Grpc-Message", "busy")
+		default:
+			_, _ = io.WriteString(w, "ok")
+		}
+	})}
+	go func() { _ = server.Serve(l) }() // ends with the listener
+	return l.Addr().String()
+}

@@ -1,0 +1,228 @@
+//go:build envoy
+
+package accesslog
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	alsv3 "github.com/envoyproxy/go-control-plane/envoy/service/accesslog/v3"
+	logspb "go.opentelemetry.io/proto/otlp/collector/logs/v1"
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	// The types that the configuration names, for the control plane's reading of it.
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/grpc/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/open_telemetry/v3"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+)
+
+// serviceLoggers log to an access log service, HTTP and TCP, and to an OpenTelemetry collector, which is the same process.
+func serviceLoggers() []any {
+	tags := []any{
+		object{"tag": "literal", "literal": object{"value": "l"}}, object{"tag": "missing", "request_header": object{"name": "x-none"}},
+		object{"tag": "default", "request_header": object{"name": "x-none", "default_value": "d"}},
+		object{"tag": "header", "request_header": object{"name": "x-twice"}}, object{"tag": "format", "value": "%REQ(:METHOD)% %REQ(x-none)%"},
+		object{"tag": "route", "metadata": object{"kind": object{"route": object{}}, "metadata_key": object{"key": "test", "path": []any{object{"key": "deep"}}}}},
+	}
+	common := func(name string) object {
+		return object{"log_name": name, "transport_api_version": "V3", "buffer_flush_interval": "0.3s", "custom_tags": tags,
+			"grpc_service":                object{"envoy_grpc": object{"cluster_name": "logs"}},
+			"filter_state_objects_to_log": []any{"my.text", "io.istio.peer_principal", "envoy.filters.http.grpc_stats", "none"}}
+	}
+	const kind = "type.googleapis.com/envoy.extensions.access_loggers."
+	text := func(s string) object { return object{"string_value": s} }
+	otel := common("otel")
+	delete(otel, "custom_tags")
+	delete(otel, "filter_state_objects_to_log")
+	return []any{
+		object{"name": "http", "typed_config": object{"@type": kind + "grpc.v3.HttpGrpcAccessLogConfig", "common_config": common("http"),
+			"additional_request_headers_to_log":   []any{"X-Twice", "x-odd", "x-empty", "x-none", ":path"},
+			"additional_response_headers_to_log":  []any{":status", "Content-Type", "x-none"},
+			"additional_response_trailers_to_log": []any{"grpc-status", "x-none"}}},
+		object{"name": "tcp", "typed_config": object{"@type": kind + "grpc.v3.TcpGrpcAccessLogConfig", "common_config": common("tcp")}},
+		object{"name": "otel", "typed_config": object{"@type": kind + "open_telemetry.v3.OpenTelemetryAccessLogConfig", "common_config": otel,
+			"custom_tags": tags, "filter_state_objects_to_log": []any{"my.text", "io.istio.peer_principal", "none"},
+			"body": text("%REQ(:METHOD)% %REQ(x-none)%"),
+			"attributes": object{"values": []any{
+				object{"key": "port", "value": text("%DOWNSTREAM_REMOTE_PORT%")}, object{"key": "code", "value": text("%RESPONSE_CODE%")},
+				object{"key": "none", "value": text("%REQ(x-none)%")}, object{"key": "metadata", "value": text("%METADATA(ROUTE:test:deep)%")},
+				object{"key": "list", "value": object{"array_value": object{"values": []any{text("%PROTOCOL%"), text("plain")}}}},
+				object{"key": "map", "value": object{"kvlist_value": object{"values": []any{object{"key": "%PROTOCOL%", "value": text("%PROTOCOL%")}}}}},
+			}}}},
+	}
+}
+
+// logService keeps what it gets.
+type logService struct {
+	alsv3.UnimplementedAccessLogServiceServer
+	logspb.UnimplementedLogsServiceServer
+	mu  sync.Mutex
+	got map[string]map[string]string // by kind of logger and client's port: fields by path
+}
+
+// logServices has one for each side.
+var logServices sync.Map
+
+func serveLogs(s *sidebyside.Side) string {
+	l := s.Listen()
+	service := &logService{got: map[string]map[string]string{}}
+	logServices.Store(s.Name, service)
+	server := grpc.NewServer()
+	alsv3.RegisterAccessLogServiceServer(server, service)
+	logspb.RegisterLogsServiceServer(server, service)
+	go func() { _ = server.Serve(l) }() // ends with the listener
+	return l.Addr().String()
+}
+
+func (s *logService) StreamAccessLogs(stream alsv3.AccessLogService_StreamAccessLogsServer) error {
+	name := ""
+	for {
+		m, err := stream.Recv()
+		if errors.Is(err, io.EOF) {
+			return stream.SendAndClose(&alsv3.StreamAccessLogsResponse{})
+		}
+		if err != nil {
+			return err
+		}
+		if m.GetIdentifier() != nil {
+			name = m.GetIdentifier().GetLogName()
+		}
+		for _, e := range m.GetHttpLogs().GetLogEntry() {
+			s.keep(name, e.GetCommonProperties().GetDownstreamRemoteAddress().GetSocketAddress().GetPortValue(), e)
+		}
+		for _, e := range m.GetTcpLogs().GetLogEntry() {
+			s.keep(name, e.GetCommonProperties().GetDownstreamRemoteAddress().GetSocketAddress().GetPortValue(), e)
+		}
+	}
+}
+
+func (s *logService) Export(_ context.Context, q *logspb.ExportLogsServiceRequest) (*logspb.ExportLogsServiceResponse, error) {
+	for _, r := range q.GetResourceLogs() {
+		for _, scope := range r.GetScopeLogs() {
+			for _, record := range scope.GetLogRecords() {
+				s.keep("otel", record.GetAttributes()[0].GetValue().GetStringValue(), record)
+			}
+		}
+	}
+	return &logspb.ExportLogsServiceResponse{}, nil
+}
+
+func (s *logService) keep(name string, port any, m proto.Message) {
+	fields := map[string]string{}
+	b, err := protojson.Marshal(m)
+	var v any
+	if err = errors.Join(err, json.Unmarshal(b, &v)); err != nil {
+		fields["error"] = err.Error()
+	}
+	flatten(fields, "", v)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.got[fmt.Sprint(name, " ", port)] = fields
+}
+
+// reported tells whether each logger of a side has sent its service an entry of each fault.
+func reported(s *sidebyside.Side, all []fault, ports map[string]int) bool {
+	v, _ := logServices.Load(s.Name)
+	service := v.(*logService)
+	service.mu.Lock()
+	defer service.mu.Unlock()
+	for _, f := range all {
+		for _, logger := range []string{"http", "tcp", "otel"} {
+			if !malformed.MatchString(f.name) && service.got[fmt.Sprint(logger, " ", ports[f.name])] == nil {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// flatten writes the values in v under their paths: commonProperties.responseFlags.noRouteFound. An attribute's path has its key.
+func flatten(into map[string]string, at string, v any) {
+	switch v := v.(type) {
+	case object:
+		for name, inner := range v {
+			flatten(into, at+"."+name, inner)
+		}
+	case []any:
+		for i, inner := range v {
+			name := fmt.Sprint(i)
+			if pair, ok := inner.(object); ok && pair["key"] != nil {
+				name, inner = fmt.Sprint(pair["key"]), pair["value"]
+			}
+			flatten(into, at+"."+name, inner)
+		}
+	default:
+		into[strings.TrimPrefix(at, ".")] = fmt.Sprint(v)
+	}
+}
+
+// varying are fields of which it counts that they are there: times, sizes that compression or times have a part in, ids, ports.
+var varying = regexp.MustCompile(`(?i)time|duration$|bytes|traceid|spanid|streamid|requestid|portvalue|^attributes\.port`)
+
+// compareServices holds what the services got against each other.
+func compareServices(t *testing.T, all []fault, lab *sidebyside.Lab, ports map[*sidebyside.Side]map[string]int) {
+	known := sidebyside.ReadDifferences(t, "testdata/services.txt")
+	fields := func(s *sidebyside.Side, logger, name string) map[string]string {
+		v, _ := logServices.Load(s.Name)
+		service := v.(*logService)
+		service.mu.Lock()
+		defer service.mu.Unlock()
+		out := map[string]string{}
+		for path, value := range service.got[fmt.Sprint(logger, " ", ports[s][name])] {
+			if varying.MatchString(path) {
+				value = "…"
+			}
+			out[path] = s.Neutral(value)
+		}
+		return out
+	}
+	for _, f := range all {
+		if malformed.MatchString(f.name) {
+			continue
+		}
+		for _, logger := range []string{"http", "tcp", "otel"} {
+			theirs, ours := fields(lab.Envoy, logger, f.name), fields(lab.Ours, logger, f.name)
+			if len(theirs) == 0 {
+				t.Errorf("%s: Envoy has sent nothing to %s", f.name, logger)
+			}
+			paths := map[string]bool{}
+			for path := range theirs {
+				paths[path] = true
+			}
+			for path := range ours {
+				paths[path] = true
+			}
+			for _, path := range slices.Sorted(maps.Keys(paths)) {
+				a, b := orNone(theirs, path), orNone(ours, path)
+				if a == b || known.Has(f.name, logger+"."+path, a, b) {
+					continue
+				}
+				if *list {
+					fmt.Printf("%s | %s.%s | %s | %s\n", f.name, logger, path, a, b)
+				} else {
+					t.Errorf("%s: %s.%s: Envoy sends %s, we %s", f.name, logger, path, a, b)
+				}
+			}
+		}
+	}
+	known.AllSeen(t)
+}
+
+func orNone(fields map[string]string, path string) string {
+	if v, ok := fields[path]; ok {
+		return v
+	}
+	return "-"
+}

@@ -1,0 +1,240 @@
+//go:build envoy
+
+package bodyfilters
+
+import (
+	"bytes"
+	"compress/gzip"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+
+	// The types that the configuration names, for the control plane's reading of it.
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/compression/brotli/compressor/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/compression/gzip/compressor/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/compression/zstd/compressor/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/api_key_auth/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/compressor/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/csrf/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/grpc_web/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/header_mutation/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ip_tagging/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/json_to_metadata/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/set_metadata/v3"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+func TestMain(m *testing.M) { sidebyside.Main(m) }
+
+type object = map[string]any
+
+// group is a chain of filters, and what is sent through it.
+type group struct {
+	Name    string   `json:"name"`
+	Filters []object `json:"filters"` // typed_config, each named filter-0 and so on
+	// Routes are the filters' configurations below a path: by path, then by the filter's name.
+	Routes map[string]object `json:"routes"`
+	// HTTP2: the backend speaks it.
+	HTTP2 bool `json:"http2"`
+	// Requests are "header=value … METHOD /path body", where body may have Go escapes. The backend answers with what the query says: status,
+	// size and headers, or with the request that it got (echo=1). Trailers begin with trailer-.
+	Requests []string `json:"requests"`
+}
+
+func (g *group) configure(r *testmesh.Resources) {
+	hcm := sidebyside.Manager(r)
+	policy := func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" }
+	filters := slices.DeleteFunc(hcm["http_filters"].([]any), policy) // any method passes
+	for i, c := range g.Filters {
+		filters = slices.Insert(filters, len(filters)-1, any(object{"name": fmt.Sprint("filter-", i), "typed_config": c}))
+	}
+	hcm["http_filters"] = filters
+	host := hcm["route_config"].(object)["virtual_hosts"].([]any)[0].(object)
+	whole := host["routes"].([]any)[0].(object)
+	no := object{"status": 503, "body": object{"inline_string": strings.Repeat("no ", 30)}}
+	routes := []any{object{"match": object{"prefix": "/direct"}, "direct_response": no}}
+	for _, path := range slices.Sorted(maps.Keys(g.Routes)) {
+		r := maps.Clone(whole)
+		r["name"], r["match"], r["typed_per_filter_config"] = path, object{"prefix": path}, g.Routes[path]
+		routes = append(routes, r)
+	}
+	host["routes"] = append(routes, whole)
+}
+
+// ServeHTTP is the backend.
+func (g *group) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	q := r.URL.Query()
+	body := bytes.Repeat([]byte("hello world "), 10_000)
+	if n, err := strconv.Atoi(q.Get("size")); err == nil {
+		body = body[:n]
+	} else {
+		body = body[:1000]
+	}
+	if q.Has("echo") {
+		got, err := io.ReadAll(r.Body)
+		if r.Header.Get("Content-Encoding") == "gzip" && err == nil {
+			got = unzip(got)
+		}
+		body = fmt.Appendf(nil, "%s %q %v", show(r.Header), got, err)
+	}
+	if q.Has("frame") { // of gRPC
+		body = append([]byte{0, 0, 0, byte(len(body) >> 8), byte(len(body))}, body...)
+	}
+	for name, values := range q {
+		if trailer, ok := strings.CutPrefix(name, "trailer-"); ok {
+			name = http.TrailerPrefix + trailer
+		} else if slices.Contains([]string{"size", "echo", "frame", "status", "chunked"}, name) {
+			continue
+		}
+		w.Header()[http.CanonicalHeaderKey(name)] = values
+	}
+	if !q.Has("chunked") {
+		w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+	}
+	if status, err := strconv.Atoi(q.Get("status")); err == nil {
+		w.WriteHeader(status)
+	}
+	_, _ = w.Write(body) // who has gone needs none
+}
+
+func unzip(b []byte) []byte {
+	r, err := gzip.NewReader(bytes.NewReader(b))
+	if err == nil {
+		b, err = io.ReadAll(r)
+	}
+	if err != nil {
+		return []byte("not gzip: " + err.Error())
+	}
+	return b
+}
+
+// dull are headers that the proxies add whatever the filters do; e2e/routing, e2e/accesslog and e2e/tracing look at them.
+var dull = []string{"Date", "X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time", "X-Envoy-Attempt-Count", "User-Agent",
+	"X-Envoy-Expected-Rq-Timeout-Ms", "Server"}
+
+func show(h http.Header) string {
+	var lines []string
+	for _, k := range slices.Sorted(maps.Keys(h)) {
+		if !slices.Contains(dull, k) {
+			lines = append(lines, k+"="+strings.Join(h[k], "|"))
+		}
+	}
+	return strings.Join(lines, ";")
+}
+
+// serve speaks HTTP/1.1 or HTTP/2, as the configuration has it.
+func (g *group) serve(_ *sidebyside.Side, c *sidebyside.Conn) {
+	if g.HTTP2 {
+		(&http2.Server{}).ServeConn(c.Socket(), &http2.ServeConnOpts{Handler: g})
+		return
+	}
+	l := &single{conn: c.Socket(), ended: make(chan struct{})}
+	_ = (&http.Server{Handler: g, ReadHeaderTimeout: time.Minute, ConnState: l.state}).Serve(l) // ends with the connection
+}
+
+// single is a listener that has one connection.
+type single struct {
+	conn  net.Conn
+	ended chan struct{}
+}
+
+func (l *single) Accept() (net.Conn, error) {
+	if c := l.conn; c != nil {
+		l.conn = nil
+		return c, nil
+	}
+	<-l.ended
+	return nil, net.ErrClosed
+}
+
+func (l *single) state(_ net.Conn, s http.ConnState) {
+	if s == http.StateClosed {
+		close(l.ended)
+	}
+}
+func (l *single) Close() error   { return nil }
+func (l *single) Addr() net.Addr { return &net.TCPAddr{} }
+
+// outcome is what came of one request, by what it is.
+func outcome(client *http.Client, request string) (map[string]string, error) {
+	method, path, body := http.MethodGet, "", ""
+	header := http.Header{}
+	for _, w := range strings.Fields(request) {
+		name, value, ok := strings.Cut(w, "=")
+		switch {
+		case path != "":
+			var err error
+			if body, err = strconv.Unquote(`"` + w + `"`); err != nil {
+				return nil, err
+			}
+		case w[0] == '/':
+			path = w
+		case ok:
+			header.Add(name, value)
+		default:
+			method = w
+		}
+	}
+	req, err := http.NewRequest(method, "http://a"+path, strings.NewReader(body)) //nolint:noctx // the client has a timeout
+	if err != nil {
+		return nil, err
+	}
+	req.Header = header
+	resp, err := client.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = resp.Body.Close() }()
+	text, err := io.ReadAll(resp.Body)
+	switch resp.Header.Get("Content-Encoding") {
+	case "gzip":
+		text = unzip(text)
+	case "br", "zstd": // the filter's own tests read these
+		text = []byte("compressed")
+	}
+	return map[string]string{
+		"status": strconv.Itoa(resp.StatusCode), "headers": show(resp.Header), "trailers": show(resp.Trailer), "body": string(text),
+	}, err
+}
+
+func TestSameAsEnvoy(t *testing.T) {
+	var groups []group
+	sidebyside.Read(t, "testdata/groups.yaml", &groups)
+	for _, g := range groups {
+		t.Run(g.Name, func(t *testing.T) {
+			port := testmesh.HTTP
+			if g.HTTP2 {
+				port = testmesh.HTTP2
+			}
+			lab := sidebyside.Start(t, sidebyside.Options{
+				Serve: g.serve, Port: port,
+				Edit: func(_ *sidebyside.Side, r *testmesh.Resources) { g.configure(r) },
+			})
+			got := map[*sidebyside.Side][]sidebyside.Outcome{}
+			lab.Each(func(s *sidebyside.Side) {
+				for v, client := range []*http.Client{s.Client().HTTP(sidebyside.Authority, false), s.Client().HTTP(sidebyside.Authority, true)} {
+					for _, request := range g.Requests {
+						o, err := outcome(client, request)
+						if err != nil {
+							o = map[string]string{"error": "some"}
+							t.Logf("%s: %s: %v", s.Name, request, err)
+						}
+						got[s] = append(got[s], sidebyside.Outcome{Case: g.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o})
+					}
+				}
+			})
+			lab.Compare(t, got, []string{".compressor.", "csrf.", "api_key_auth.", "set_metadata.", "json_to_metadata.", "ip_tagging."}, "testdata/differences-"+g.Name+".txt")
+		})
+	}
+}

@@ -1,0 +1,146 @@
+//go:build envoy
+
+package egress
+
+import (
+	"crypto/tls"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"log"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"testing"
+
+	// The types that the configuration names, for the control plane's reading of it.
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+func TestMain(m *testing.M) { sidebyside.Main(m) }
+
+type object = map[string]any
+
+// originCase is one of testdata/cases.yaml.
+type originCase struct {
+	Name                     string
+	HTTP2                    bool `json:"http2"`
+	Options, TLS, Validation object
+	Untrusted                bool
+	Hostname                 string // of the endpoint
+	Rewrite                  string // host_rewrite_literal of the route
+	Requests                 []string
+}
+
+type file struct {
+	Cases []originCase `json:"cases"`
+}
+
+const httpOptions = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
+
+// cluster leads to the server at address, whose certificate ca verifies.
+func (c *originCase) cluster(address, ca string) object {
+	o := sidebyside.Cluster(c.Name, address, c.HTTP2)
+	if c.Options != nil {
+		o["typed_extension_protocol_options"].(object)[httpOptions].(object)["upstream_http_protocol_options"] = c.Options
+	}
+	endpoint := o["load_assignment"].(object)["endpoints"].([]any)[0].(object)["lb_endpoints"].([]any)[0].(object)["endpoint"].(object)
+	if c.Hostname != "" {
+		endpoint["hostname"] = c.Hostname
+	}
+	common := object{"tls_params": object{"tls_maximum_protocol_version": "TLSv1_3"}}
+	if c.HTTP2 {
+		common["alpn_protocols"] = []any{"h2"}
+	}
+	if !c.Untrusted {
+		v := object{"trusted_ca": object{"inline_string": ca}}
+		maps.Copy(v, c.Validation)
+		common["validation_context"] = v
+	}
+	context := object{"@type": "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.UpstreamTlsContext", "common_tls_context": common}
+	maps.Copy(context, c.TLS)
+	o["transport_socket"] = object{"name": "envoy.transport_sockets.tls", "typed_config": context}
+	return o
+}
+
+// serve starts a server that answers with the name that TLS was asked for, and with the host of the request.
+func serve(t *testing.T, s *sidebyside.Side) (address, ca string) {
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprintf(w, "SNI %q, host %q", r.TLS.ServerName, r.Host)
+	}))
+	_ = server.Listener.Close() // that of any address
+	server.Listener = s.Listen()
+	server.EnableHTTP2 = true
+	server.Config.ErrorLog = log.New(io.Discard, "", 0) // proxies that don't believe the certificate are what is tested
+	server.TLS = &tls.Config{MinVersion: tls.VersionTLS12}
+	server.StartTLS()
+	t.Cleanup(server.Close)
+	return server.Listener.Addr().String(), string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}))
+}
+
+func TestSameAsEnvoy(t *testing.T) {
+	var f file
+	sidebyside.Read(t, "testdata/cases.yaml", &f)
+	lab := sidebyside.Start(t, sidebyside.Options{
+		Serve: func(*sidebyside.Side, *sidebyside.Conn) {},
+		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
+			address, ca := serve(t, s)
+			hcm := sidebyside.Manager(r)
+			hcm["http_filters"] = slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" })
+			var routes []any
+			for i := range f.Cases {
+				c := &f.Cases[i]
+				r.Clusters = append(r.Clusters, c.cluster(address, ca))
+				action := object{"cluster": c.Name}
+				if c.Rewrite != "" {
+					action["host_rewrite_literal"] = c.Rewrite
+				}
+				routes = append(routes, object{"name": c.Name, "match": object{"path": "/" + c.Name}, "route": action})
+			}
+			hcm["route_config"].(object)["virtual_hosts"] = []any{object{"name": "all", "domains": []any{"*"}, "routes": routes}}
+		},
+	})
+	got := map[*sidebyside.Side][]sidebyside.Outcome{}
+	lab.Each(func(s *sidebyside.Side) {
+		client := s.Client().HTTP(sidebyside.Authority, false)
+		for _, c := range f.Cases {
+			for _, request := range c.Requests {
+				o, err := ask(client, c.Name, request)
+				if err != nil {
+					t.Fatalf("%s: %s: %s: %v", s.Name, c.Name, request, err)
+				}
+				got[s] = append(got[s], sidebyside.Outcome{Case: c.Name, Request: request, Values: o})
+			}
+		}
+	})
+	lab.Compare(t, got, nil, "testdata/differences.txt")
+}
+
+// ask makes a request and returns what came of it. What a proxy says of a connection that failed is its own.
+func ask(client *http.Client, path, request string) (map[string]string, error) {
+	words := strings.Split(request, " ")
+	r, err := http.NewRequest(http.MethodGet, "http://service/"+path, nil) //nolint:noctx // the client has a timeout
+	if err != nil {
+		return nil, err
+	}
+	r.Host = words[0]
+	for _, w := range words[1:] {
+		name, value, _ := strings.Cut(w, "=")
+		r.Header.Set(name, value)
+	}
+	resp, err := client.Do(r)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = resp.Body.Close() }()
+	body, err := io.ReadAll(resp.Body)
+	if resp.StatusCode != http.StatusOK {
+		body = nil
+	}
+	return map[string]string{"status": fmt.Sprint(resp.StatusCode), "body": string(body)}, err
+}

@@ -1,0 +1,132 @@
+//go:build envoy
+
+package extauthz
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/encoding/protojson"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+)
+
+// httpAnswer is what the service says over HTTP.
+type httpAnswer struct {
+	Status  int                 `json:"status"`
+	Headers map[string][]string `json:"headers"`
+	Body    string              `json:"body"`
+}
+
+// service is the authorization service of one side. It says what the last part of a request's path names.
+type service struct {
+	servicev3.UnimplementedAuthorizationServer
+	grpc  map[string]object
+	http  map[string]httpAnswer
+	mu    sync.Mutex
+	asked map[string]string // by the request's id, which is in its query
+}
+
+// what reads the name of an answer and the request's id off a path.
+func what(path string) (answer, id string) {
+	u, err := url.Parse(path)
+	if err != nil {
+		return "", ""
+	}
+	return u.Path[strings.LastIndexByte(u.Path, '/')+1:], u.Query().Get("id")
+}
+
+func (s *service) note(id, question string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.asked[id] += strings.ReplaceAll(question, id, "ID")
+}
+
+func (s *service) questions() map[string]string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return maps.Clone(s.asked)
+}
+
+// Check implements the service over gRPC.
+func (s *service) Check(ctx context.Context, q *servicev3.CheckRequest) (*servicev3.CheckResponse, error) {
+	a := q.GetAttributes()
+	name, id := what(a.GetRequest().GetHttp().GetPath())
+	q = proto.Clone(q).(*servicev3.CheckRequest)
+	a = q.GetAttributes()
+	if d := time.Since(a.GetRequest().GetTime().AsTime()); d > -time.Minute && d < time.Minute {
+		a.GetRequest().Time = nil
+	}
+	if a.GetRequest().GetHttp().GetId() != "" {
+		a.GetRequest().GetHttp().Id = "some"
+	}
+	if http := a.GetRequest().GetHttp(); http.GetHeaders()["x-envoy-auth-partial-body"] == "true" {
+		http.Size = 0 // as much as has come so far
+	}
+	if p := a.GetSource().GetAddress().GetSocketAddress(); p.GetPortValue() > 1024 {
+		p.PortSpecifier = nil
+	}
+	text, err := protojson.Marshal(q)
+	if err != nil {
+		return nil, err
+	}
+	var sorted any
+	if err = json.Unmarshal(text, &sorted); err == nil {
+		text, err = json.Marshal(sorted)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.note(id, string(text))
+	if name == "hang" {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	answer, ok := s.grpc[name]
+	if !ok {
+		return nil, status.Error(codes.Unavailable, "no such answer")
+	}
+	r := &servicev3.CheckResponse{}
+	return r, sidebyside.Message(answer, r)
+}
+
+// ServeHTTP implements it over HTTP.
+func (s *service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	name, id := what(r.URL.RequestURI())
+	body, err := io.ReadAll(r.Body)
+	if err != nil {
+		return
+	}
+	lines := []string{r.Method + " " + r.URL.RequestURI() + " " + r.Host + " length=" + fmt.Sprint(r.ContentLength)}
+	for _, k := range slices.Sorted(maps.Keys(r.Header)) {
+		lines = append(lines, k+"="+strings.Join(r.Header[k], "|"))
+	}
+	s.note(id, strings.Join(append(lines, string(body)), ";"))
+	if name == "hang" {
+		<-r.Context().Done()
+		return
+	}
+	a, ok := s.http[name]
+	if !ok {
+		a.Status = http.StatusInternalServerError
+	}
+	w.Header().Set("Date", "now")
+	for k, v := range a.Headers {
+		w.Header()[http.CanonicalHeaderKey(k)] = v
+	}
+	w.WriteHeader(a.Status)
+	_, _ = io.WriteString(w, a.Body) // an error shows at the other end
+}

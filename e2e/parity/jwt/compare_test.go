@@ -1,0 +1,222 @@
+//go:build envoy
+
+package jwt
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	// The types that the configuration names, for the control plane's reading of it.
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/file/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/jwt_authn/v3"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+func TestMain(m *testing.M) { sidebyside.Main(m) }
+
+type object = map[string]any
+
+// filterCase is one of testdata/cases.yaml: a filter, which is disabled on all routes but its own, and requests for that. The service
+// has three routes: "forged" for a header that only tokens may fill, "admin" for requests whose token has that role, and "plain".
+type filterCase struct {
+	Name   string `json:"name"`
+	Filter object `json:"filter"`
+	// Route is the filter's configuration at its routes.
+	Route object `json:"route"`
+	// Requests are "METHOD /path | header: value | …", with ${NAME} for a token. Each is made over HTTP/1.1 and over HTTP/2, twice: the
+	// second time a token has been seen.
+	Requests []string `json:"requests"`
+}
+
+type file struct {
+	Tokens map[string]token `json:"tokens"`
+	Cases  []filterCase     `json:"cases"`
+}
+
+const jwtAuthn = "type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3."
+
+func filterName(i int) string { return fmt.Sprintf("jwt-%d", i) }
+func hostOf(i int) string     { return fmt.Sprintf("case-%d:8080", i) }
+
+// configure adds the cluster of the server of keys, a filter and a virtual host for each case, and a log.
+func configure(r *testmesh.Resources, keys, log string, cases []filterCase) {
+	r.Clusters = append(r.Clusters, sidebyside.Cluster("keys", keys, false), sidebyside.Cluster("closed", "127.0.0.1:1", false))
+	hcm := sidebyside.Manager(r)
+	hcm["access_log"] = []any{object{"name": "log", "typed_config": object{
+		"@type": "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog", "path": log,
+		"log_format": object{"text_format_source": object{"inline_string": "%REQ(X-REQUEST-ID)%\t%RESPONSE_CODE_DETAILS%\t%RESPONSE_FLAGS%\t%DYNAMIC_METADATA(envoy.filters.http.jwt_authn)%\n"}},
+	}}}
+	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" }) // any method passes
+	rc := hcm["route_config"].(object)
+	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
+	var added, hosts []any
+	for i, c := range cases {
+		config := object{"@type": jwtAuthn + "JwtAuthentication"}
+		maps.Copy(config, c.Filter)
+		added = append(added, object{"name": filterName(i), "typed_config": config})
+		perRoute := object{}
+		for k := range cases {
+			if k != i {
+				perRoute[filterName(k)] = object{"@type": jwtAuthn + "PerRouteConfig", "disabled": true}
+			}
+		}
+		if c.Route != nil {
+			own := object{"@type": jwtAuthn + "PerRouteConfig"}
+			maps.Copy(own, c.Route)
+			perRoute[filterName(i)] = own
+		}
+		route := func(name string, match object) object {
+			return object{"name": name, "match": match, "route": object{"cluster": pod}, "typed_per_filter_config": perRoute,
+				"request_headers_to_add": []any{object{"header": object{"key": "x-route", "value": name}}}}
+		}
+		admin := object{"filter": "envoy.filters.http.jwt_authn", "path": []any{object{"key": "payload"}, object{"key": "role"}},
+			"value": object{"string_match": object{"exact": "admin"}}}
+		hosts = append(hosts, object{"name": c.Name, "domains": []any{hostOf(i)}, "routes": []any{
+			route("forged", object{"prefix": "/", "headers": []any{object{"name": "x-sub", "string_match": object{"exact": "forged"}}}}),
+			route("admin", object{"prefix": "/", "dynamic_metadata": []any{admin}}), route("plain", object{"prefix": "/"})}})
+	}
+	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, added...)
+	rc["virtual_hosts"] = hosts
+}
+
+// dull are headers that the proxies add whatever a token says; e2e/accesslog and e2e/tracing look at them.
+var dull = []string{"X-Request-Id", "X-Forwarded-Proto", "X-Envoy-Upstream-Service-Time", "Traceparent", "Tracestate", "X-Envoy-Attempt-Count", "User-Agent", "Date",
+	"X-B3-Traceid", "X-B3-Spanid", "X-B3-Sampled", "X-Envoy-Expected-Rq-Timeout-Ms"}
+
+func show(h http.Header) string {
+	var lines []string
+	for _, k := range slices.Sorted(maps.Keys(h)) {
+		none := k == "Content-Length" && h.Get(k) == "0" // which Envoy does not say over HTTP/2
+		if !none && !slices.Contains(dull, k) {
+			lines = append(lines, k+"="+strings.Join(h[k], "|"))
+		}
+	}
+	return strings.Join(lines, ";")
+}
+
+// pod answers with the request that it got.
+func pod(_ *sidebyside.Side, c *sidebyside.Conn) {
+	c.ServeHTTP1(func(r *http.Request) bool {
+		text := r.Method + " " + r.URL.RequestURI() + " " + show(r.Header)
+		_, err := fmt.Fprintf(c, "HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s", len(text), text)
+		return err == nil
+	})
+}
+
+// ask makes a request and returns what came of it, by what it is.
+func ask(client *http.Client, host, request, id string) (map[string]string, error) {
+	parts := strings.Split(request, " | ")
+	method, path, _ := strings.Cut(parts[0], " ")
+	r, err := http.NewRequest(method, "http://"+host+path, nil) //nolint:noctx // the client has a timeout
+	if err != nil {
+		return nil, err
+	}
+	for _, line := range parts[1:] {
+		name, value, _ := strings.Cut(line, ": ")
+		r.Header.Add(name, value)
+	}
+	r.Header.Set("X-Request-Id", id)
+	resp, err := client.Do(r)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = resp.Body.Close() }()
+	body, err := io.ReadAll(resp.Body)
+	for name, value := range resp.Trailer {
+		resp.Header["Trailer-"+name] = value
+	}
+	return map[string]string{"status": fmt.Sprint(resp.StatusCode), "body": string(body), "headers": show(resp.Header)}, err
+}
+
+// logged adds what the log says of each request. Envoy writes it every ten seconds.
+func logged(t *testing.T, path string, outcomes map[string]sidebyside.Outcome) {
+	t.Helper()
+	for end := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
+		text, err := os.ReadFile(path) //nolint:gosec // of the test
+		if err != nil && !os.IsNotExist(err) {
+			t.Fatal(err)
+		}
+		lines := strings.Split(strings.TrimSpace(string(text)), "\n")
+		if len(lines) < len(outcomes) && time.Now().Before(end) {
+			continue
+		}
+		for _, line := range lines {
+			f := strings.Split(line, "\t")
+			if len(f) != 4 || outcomes[f[0]].Values == nil {
+				t.Fatalf("log line %q", line)
+			}
+			v := outcomes[f[0]].Values
+			v["details"], v["flags"], v["metadata"] = f[1], f[2], f[3]
+			var m any
+			if json.Unmarshal([]byte(f[3]), &m) == nil {
+				sorted, err := json.Marshal(m)
+				if err != nil {
+					t.Fatal(err)
+				}
+				v["metadata"] = string(sorted)
+			}
+		}
+		return
+	}
+}
+
+func TestSameAsEnvoy(t *testing.T) {
+	var f file
+	sidebyside.Read(t, "testdata/cases.yaml", &f)
+	issuer, tokens := newIssuer(t), map[string]string{}
+	for name, k := range f.Tokens {
+		tokens[name] = issuer.make(t, k)
+	}
+	for i := range f.Cases {
+		issuer.fillAll(t, f.Cases[i].Filter)
+	}
+	servers := map[string]*keyServer{}
+	logOf := func(s *sidebyside.Side) string { return filepath.Join(s.Dir, "access.log") }
+	lab := sidebyside.Start(t, sidebyside.Options{
+		Serve: pod,
+		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
+			if servers[s.Name] == nil {
+				servers[s.Name] = &keyServer{good: issuer.keys(t, "RS256 ES256"), asked: map[string]string{}}
+			}
+			l := s.Listen()
+			go func() { _ = http.Serve(l, servers[s.Name]) }() //nolint:gosec // ends with the listener
+			configure(r, l.Addr().String(), logOf(s), f.Cases)
+		},
+	})
+	got := map[*sidebyside.Side][]sidebyside.Outcome{}
+	lab.Each(func(s *sidebyside.Side) {
+		clients := []*http.Client{s.Client().HTTP(sidebyside.Authority, false), s.Client().HTTP(sidebyside.Authority, true)}
+		byID := map[string]sidebyside.Outcome{}
+		for i, c := range f.Cases {
+			for k, request := range c.Requests {
+				for v := range 4 {
+					id := fmt.Sprintf("id-%d-%d-%d", i, k, v)
+					values, err := ask(clients[v%2], hostOf(i), issuer.fill(t, request, tokens), id)
+					if err != nil {
+						t.Fatalf("%s: %s: %s: %v", s.Name, c.Name, request, err)
+					}
+					o := sidebyside.Outcome{Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v%2+1, request), Values: values}
+					byID[id] = o
+					got[s] = append(got[s], o)
+				}
+			}
+		}
+		logged(t, logOf(s), byID)
+		server := servers[s.Name]
+		server.mu.Lock()
+		defer server.mu.Unlock()
+		got[s] = append(got[s], sidebyside.Outcome{Case: "keys", Request: "what servers of keys are asked", Values: server.asked})
+	})
+	lab.Compare(t, got, []string{"jwt_authn.allowed", "jwt_authn.denied", "jwt_authn.cors"}, "testdata/differences.txt")
+}

@@ -1,0 +1,121 @@
+//go:build envoy
+
+package lua
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	// The type that the configuration names, for the control plane's reading of it.
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+func TestMain(m *testing.M) { sidebyside.Main(m) }
+
+type object = map[string]any
+
+// scriptCase is an entry of testdata/scripts.yaml. Its default request is GET /.
+type scriptCase struct {
+	Name     string   `json:"name"`
+	Script   string   `json:"script"`
+	Requests []string `json:"requests"`
+}
+
+func hostOf(i int) string { return fmt.Sprintf("case-%d.example:8080", i) }
+
+// configure adds a Lua filter, and a virtual host with a script of its own for each case.
+func configure(r *testmesh.Resources, service string, cases []scriptCase) {
+	r.Clusters = append(r.Clusters, sidebyside.Cluster("service", service, false), sidebyside.Cluster("closed", "127.0.0.1:1", false))
+	hcm := sidebyside.Manager(r)
+	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" }) // any method passes
+	rc := hcm["route_config"].(object)
+	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
+	const lua = "type.googleapis.com/envoy.extensions.filters.http.lua.v3.Lua"
+	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(object{"name": "envoy.filters.http.lua", "typed_config": object{"@type": lua}}))
+	var hosts []any
+	for i, c := range cases {
+		hosts = append(hosts, object{"name": hostOf(i), "domains": []any{hostOf(i)}, "metadata": object{"filter_metadata": object{"envoy.filters.http.lua": object{"team": "blue"}}}, "routes": []any{object{
+			"name": "plain", "match": object{"prefix": "/"}, "route": object{"cluster": pod},
+			"metadata":                object{"filter_metadata": object{"envoy.filters.http.lua": object{"plan": "gold"}}},
+			"typed_per_filter_config": object{"envoy.filters.http.lua": object{"@type": lua + "PerRoute", "source_code": object{"inline_string": c.Script}}},
+		}}})
+	}
+	rc["virtual_hosts"] = hosts
+}
+
+// service is the server that scripts call.
+func service(w http.ResponseWriter, r *http.Request) {
+	switch r.URL.Path {
+	case "/deny":
+		w.Header().Set("X-Why", "because")
+		http.Error(w, "no", http.StatusForbidden)
+	case "/slow":
+		<-r.Context().Done()
+	case "/json":
+		_, _ = io.WriteString(w, `{"plan": "gold", "seats": 3}`)
+	case "/echo":
+		body, err := io.ReadAll(r.Body)
+		if err == nil {
+			_, _ = fmt.Fprintf(w, "%s %s %s %s", r.Method, r.Host, r.Header.Get("X-Sent"), body)
+		}
+	}
+}
+
+// language returns a case for each expression in the filter's language.txt.
+func language(t *testing.T) (cases []scriptCase) {
+	t.Helper()
+	read := func(name string) string {
+		text, err := os.ReadFile("../../../waypoint/filters/lua/testdata/" + name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+	frame := read("language.lua")
+	for line := range strings.Lines(read("language.txt")) {
+		if expression, _, ok := strings.Cut(line, "  =>  "); ok {
+			cases = append(cases, scriptCase{Name: expression, Script: strings.Replace(frame, "EXPRESSION", expression, 1)})
+		}
+	}
+	return cases
+}
+
+func TestSameAsEnvoy(t *testing.T) {
+	var cases []scriptCase
+	sidebyside.Read(t, "testdata/scripts.yaml", &cases)
+	cases = append(cases, language(t)...)
+	lab := sidebyside.Start(t, sidebyside.Options{
+		Serve: sidebyside.Echo,
+		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
+			l := s.Listen()
+			go func() { _ = http.Serve(l, http.HandlerFunc(service)) }() //nolint:gosec // ends with the listener
+			configure(r, l.Addr().String(), cases)
+		},
+	})
+	got := map[*sidebyside.Side][]sidebyside.Outcome{}
+	lab.Each(func(s *sidebyside.Side) {
+		clients := []*http.Client{s.Client().HTTP(sidebyside.Authority, false), s.Client().HTTP(sidebyside.Authority, true)}
+		for _, c := range clients {
+			c.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+		}
+		for i, c := range cases {
+			if len(c.Requests) == 0 {
+				c.Requests = []string{"GET /"}
+			}
+			for _, request := range c.Requests {
+				for v, client := range clients {
+					got[s] = append(got[s], sidebyside.Outcome{Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: sidebyside.Ask(client, hostOf(i), request)})
+				}
+			}
+		}
+	})
+	lab.Compare(t, got, nil, "testdata/differences.txt")
+}

@@ -1,0 +1,219 @@
+//go:build envoy
+
+package ratelimit
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/protobuf/encoding/protojson"
+
+	// The types that the configuration names, for the control plane's reading of it.
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/local_ratelimit/v3"
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/ratelimit/v3"
+	servicev3 "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+func TestMain(m *testing.M) { sidebyside.Main(m) }
+
+type object = map[string]any
+
+// limitCase is one of testdata/cases.yaml: a route, and requests for it.
+type limitCase struct {
+	Name string `json:"name"`
+	// Route is merged into the route's action, Host into its virtual host.
+	Route, Host object
+	// Local and Global are the configuration of the two filters at the route.
+	Local, Global object
+	// Requests are paths behind the case's own, or headers and a path: "x-user=joe /a?b".
+	Requests []string `json:"requests"`
+}
+
+// file is testdata/cases.yaml.
+type file struct {
+	// Answers are what the service says, by domain.
+	Answers map[string]object `json:"answers"`
+	Cases   []limitCase       `json:"cases"`
+}
+
+// service is the rate limit service of one side.
+type service struct {
+	servicev3.UnimplementedRateLimitServiceServer
+	answers map[string]object
+	mu      sync.Mutex
+	asked   map[string]string // by the request's id, which is the last descriptor's last entry
+}
+
+func (s *service) ShouldRateLimit(_ context.Context, q *servicev3.RateLimitRequest) (*servicev3.RateLimitResponse, error) {
+	d := q.GetDescriptors()
+	last := d[len(d)-1].GetEntries()
+	id := last[len(last)-1].GetValue()
+	text, err := protojson.Marshal(q)
+	if err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	s.asked[id] = strings.Join(strings.Fields(strings.ReplaceAll(string(text), id, "ID")), "") // protojson puts spaces at random
+	s.mu.Unlock()
+	answer, ok := s.answers[q.GetDomain()]
+	if !ok {
+		return nil, errors.New("there is no such domain")
+	}
+	a := &servicev3.RateLimitResponse{}
+	return a, sidebyside.Message(answer, a)
+}
+
+// questions are those so far.
+func (s *service) questions() map[string]string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return maps.Clone(s.asked)
+}
+
+const (
+	localFilter, globalFilter = "envoy.filters.http.local_ratelimit", "envoy.filters.http.ratelimit"
+	localType, globalType     = "type.googleapis.com/envoy.extensions.filters.http.local_ratelimit.v3.LocalRateLimit", "type.googleapis.com/envoy.extensions.filters.http.ratelimit.v3.RateLimit"
+	// idHeader tells the questions to the service apart; each case has a limit that ends with it.
+	idHeader = "x-id"
+)
+
+// configure adds the filters, and a virtual host with a route for each case.
+func configure(r *testmesh.Resources, service string, cases []limitCase) {
+	r.Clusters = append(r.Clusters, sidebyside.Cluster("limits", service, true))
+	hcm := sidebyside.Manager(r)
+	filters := hcm["http_filters"].([]any)
+	hcm["http_filters"] = slices.Insert(filters, len(filters)-1,
+		any(object{"name": localFilter, "typed_config": object{"@type": localType, "stat_prefix": "local"}}),
+		any(object{"name": globalFilter, "typed_config": object{"@type": globalType, "domain": "ok", "timeout": "10s", "failure_mode_deny": true,
+			"rate_limit_service": object{"transport_api_version": "V3", "grpc_service": object{"envoy_grpc": object{"cluster_name": "limits", "authority": "limits"}}}}}))
+	rc := hcm["route_config"].(object)
+	first := rc["virtual_hosts"].([]any)[0].(object)
+	pod := first["routes"].([]any)[0].(object)["route"].(object)["cluster"]
+	var hosts []any
+	for i, c := range cases {
+		action := object{"cluster": pod}
+		maps.Copy(action, c.Route)
+		route := object{"name": c.Name, "match": object{"prefix": "/"}, "route": action, "metadata": object{"filter_metadata": object{"plans": object{"plan": "gold"}}}}
+		per := object{}
+		if c.Local != nil {
+			per[localFilter] = merge(object{"@type": localType, "stat_prefix": fmt.Sprintf("case-%d", i)}, c.Local)
+		}
+		if c.Global != nil {
+			per[globalFilter] = merge(object{"@type": globalType + "PerRoute"}, c.Global)
+		}
+		if len(per) > 0 {
+			route["typed_per_filter_config"] = per
+		}
+		hosts = append(hosts, merge(object{"name": c.Name, "domains": []any{hostOf(i)}, "routes": []any{route}}, c.Host))
+	}
+	rc["virtual_hosts"] = hosts
+}
+
+func merge(a, b object) object { maps.Copy(a, b); return a }
+
+func hostOf(i int) string { return fmt.Sprintf("case-%d:8080", i) }
+
+// pod answers with the headers that came beside those of the client's own.
+func pod(_ *sidebyside.Side, c *sidebyside.Conn) {
+	c.ServeHTTP1(func(r *http.Request) bool {
+		body := ""
+		for _, name := range []string{"X-Limited", "X-Plan"} {
+			if v := r.Header.Get(name); v != "" {
+				body += name + "=" + v + ";"
+			}
+		}
+		_, err := fmt.Fprintf(c, "HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s", len(body), body)
+		return err == nil
+	})
+}
+
+// looked are the headers of answers that are compared.
+var looked = []string{"X-Ratelimit-Limit", "X-Ratelimit-Remaining", "X-Ratelimit-Reset", "X-Envoy-Ratelimited", "Retry-After", "Content-Type",
+	"Grpc-Status", "Grpc-Message", "X-Added", "X-Service"}
+
+// outcome is what came of one request, by what it is.
+func outcome(client *http.Client, host, request, id string) (map[string]string, error) {
+	words := strings.Fields(request)
+	req, err := http.NewRequest(http.MethodGet, "http://"+host+words[len(words)-1], nil) //nolint:noctx // the client has a timeout
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set(idHeader, id)
+	for _, w := range words[:len(words)-1] {
+		name, value, _ := strings.Cut(w, "=")
+		req.Header.Add(name, value)
+	}
+	resp, err := client.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = resp.Body.Close() }()
+	body, err := io.ReadAll(resp.Body)
+	out := map[string]string{"status": fmt.Sprint(resp.StatusCode), "body": string(body)}
+	for _, name := range looked {
+		out[strings.ToLower(name)] = strings.Join(resp.Header.Values(name), ",")
+	}
+	return out, err
+}
+
+func TestSameAsEnvoy(t *testing.T) {
+	var f file
+	sidebyside.Read(t, "testdata/cases.yaml", &f)
+	services := map[string]*service{}
+	lab := sidebyside.Start(t, sidebyside.Options{
+		Serve: pod, Method: "GET",
+		Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
+			if services[s.Name] == nil {
+				services[s.Name] = &service{answers: f.Answers, asked: map[string]string{}}
+			}
+			server := grpc.NewServer()
+			servicev3.RegisterRateLimitServiceServer(server, services[s.Name])
+			l := s.Listen()
+			t.Cleanup(server.Stop)
+			go func() { _ = server.Serve(l) }() // ends with Stop
+			configure(r, l.Addr().String(), f.Cases)
+		},
+	})
+	got := map[*sidebyside.Side][]sidebyside.Outcome{}
+	lab.Each(func(s *sidebyside.Side) { // one after the other: limits depend on what came before
+		client := s.Client().HTTP(sidebyside.Authority, false)
+		for i, c := range f.Cases {
+			for k, request := range c.Requests {
+				id := fmt.Sprintf("id-%d-%d", i, k)
+				o, err := outcome(client, hostOf(i), request, id)
+				if err != nil {
+					t.Fatalf("%s: %s: %s: %v", s.Name, c.Name, request, err)
+				}
+				o["id"] = id
+				got[s] = append(got[s], sidebyside.Outcome{Case: c.Name, Request: request, Values: o})
+			}
+		}
+	})
+	// What is counted when a request is over is counted a little later.
+	theirs, ours := services["Envoy"].questions(), services["ours"].questions()
+	for range 500 {
+		if len(theirs) == len(ours) {
+			break
+		}
+		time.Sleep(10 * time.Millisecond)
+		theirs, ours = services["Envoy"].questions(), services["ours"].questions()
+	}
+	for i := range got[lab.Envoy] {
+		a, b := got[lab.Envoy][i].Values, got[lab.Ours][i].Values
+		a["asked"], b["asked"] = theirs[a["id"]], ours[b["id"]]
+	}
+	lab.Compare(t, got, []string{".http_local_rate_limit.", ".ratelimit."}, "testdata/differences.txt")
+}

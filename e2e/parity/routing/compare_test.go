@@ -1,0 +1,142 @@
+//go:build envoy
+
+package routing
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/rbac/v3" // for the control plane's reading of it
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+func TestMain(m *testing.M) { sidebyside.Main(m) }
+
+type object = map[string]any
+
+// setting is one of testdata/cases.yaml: a connection manager.
+type setting struct {
+	Name string `json:"name"`
+	// Manager and Routes are fields of the connection manager, and of its route configuration.
+	Manager, Routes object
+	// Deny are paths that policy denies.
+	Deny []string `json:"deny"`
+	// Cases have a route's match each, and requests "header=value … /path"; in a value "_" stands for a space.
+	Cases []struct {
+		Name     string   `json:"name"`
+		Match    object   `json:"match"`
+		Rewrite  string   `json:"rewrite"` // prefix_rewrite
+		Requests []string `json:"requests"`
+	} `json:"cases"`
+}
+
+func hostOf(i int) string { return fmt.Sprintf("case-%d:8080", i) }
+
+func (s *setting) configure(r *testmesh.Resources) {
+	hcm := sidebyside.Manager(r)
+	maps.Copy(hcm, s.Manager)
+	rc := hcm["route_config"].(object)
+	maps.Copy(rc, s.Routes)
+	pod := rc["virtual_hosts"].([]any)[0].(object)["routes"].([]any)[0].(object)["route"].(object)["cluster"]
+	var hosts []any
+	for i, c := range s.Cases {
+		route := func(name string, match object, rewrite string) object {
+			action := object{"cluster": pod}
+			if rewrite != "" {
+				action["prefix_rewrite"] = rewrite
+			}
+			return object{"name": name, "match": match, "route": action, "request_headers_to_add": []any{
+				object{"header": object{"key": "x-route", "value": name}},
+				object{"header": object{"key": "x-client", "value": "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"}}}}
+		}
+		hosts = append(hosts, object{"name": c.Name, "domains": []any{hostOf(i)}, "routes": []any{
+			route("wanted", c.Match, c.Rewrite), route("other", object{"prefix": "/"}, "")}})
+	}
+	rc["virtual_hosts"] = hosts
+	if len(s.Deny) == 0 {
+		return
+	}
+	var paths []any
+	for _, p := range s.Deny {
+		paths = append(paths, object{"url_path": object{"path": object{"exact": p}}})
+	}
+	filters := hcm["http_filters"].([]any)
+	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(object{"name": "deny", "typed_config": object{
+		"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC",
+		"rules": object{"action": "DENY", "policies": object{"paths": object{"permissions": paths, "principals": []any{object{"any": true}}}}}}}))
+}
+
+// seen are the headers that are compared at the backend.
+var seen = []string{"X-Route", "X-Client", "X-Forwarded-For", "X-Forwarded-Proto", "X-Envoy-External-Address", "X-Envoy-Original-Path", "X-Envoy-Internal"}
+
+// pod answers with what it got.
+func pod(_ *sidebyside.Side, c *sidebyside.Conn) {
+	c.ServeHTTP1(func(r *http.Request) bool {
+		text := r.URL.RequestURI()
+		for _, name := range seen {
+			if v, ok := r.Header[name]; ok {
+				text += "\n" + name + ": " + strings.Join(v, ",")
+			}
+		}
+		text += fmt.Sprintf("\nown id: %v", r.Header.Get("X-Request-Id") != "mine")
+		_, err := fmt.Fprintf(c, "HTTP/1.1 200 OK\r\ncontent-length: %d\r\n\r\n%s", len(text), text)
+		return err == nil
+	})
+}
+
+func ask(client *http.Client, host, request string) (map[string]string, error) {
+	words := strings.Fields(request)
+	req, err := http.NewRequest(http.MethodGet, "http://"+host, nil) //nolint:noctx // the client has a timeout
+	if err != nil {
+		return nil, err
+	}
+	req.URL.Opaque = "//" + host + words[len(words)-1]
+	req.Header.Set("X-Request-Id", "mine")
+	for _, w := range words[:len(words)-1] {
+		name, value, _ := strings.Cut(w, "=")
+		req.Header.Add(name, strings.ReplaceAll(value, "_", " "))
+	}
+	resp, err := client.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = resp.Body.Close() }()
+	text, err := io.ReadAll(resp.Body)
+	return map[string]string{"status": fmt.Sprint(resp.StatusCode), "body": string(text)}, err
+}
+
+func TestSameAsEnvoy(t *testing.T) {
+	var settings []setting
+	sidebyside.Read(t, "testdata/cases.yaml", &settings)
+	for _, s := range settings {
+		t.Run(s.Name, func(t *testing.T) {
+			lab := sidebyside.Start(t, sidebyside.Options{
+				Serve: pod,
+				Edit:  func(_ *sidebyside.Side, r *testmesh.Resources) { s.configure(r) },
+			})
+			got := map[*sidebyside.Side][]sidebyside.Outcome{}
+			lab.Each(func(side *sidebyside.Side) {
+				clients := []*http.Client{side.Client().HTTP(sidebyside.Authority, false), side.Client().HTTP(sidebyside.Authority, true)}
+				for k, c := range s.Cases {
+					for _, request := range c.Requests {
+						for v, client := range clients {
+							o, err := ask(client, hostOf(k), request)
+							if err != nil {
+								t.Fatalf("%s: %s: %s: %v", side.Name, c.Name, request, err)
+							}
+							got[side] = append(got[side], sidebyside.Outcome{Case: c.Name, Request: fmt.Sprintf("HTTP/%d %s", v+1, request), Values: o})
+						}
+					}
+				}
+			})
+			lab.Compare(t, got, nil, "testdata/"+s.Name+"-differences.txt")
+		})
+	}
+}

@@ -1,0 +1,162 @@
+//go:build envoy
+
+package sni
+
+import (
+	"crypto/tls"
+	"encoding/binary"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+
+	// The type that the configuration names, for the control plane's reading of it.
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/listener/tls_inspector/v3"
+)
+
+type object = map[string]any
+
+func TestMain(m *testing.M) { sidebyside.Main(m) }
+
+// heard is a connection without a server, which keeps what a client says.
+type heard struct {
+	net.Conn
+	said strings.Builder
+}
+
+func (h *heard) Write(p []byte) (int, error)      { return h.said.Write(p) }
+func (h *heard) Read([]byte) (int, error)         { return 0, io.EOF }
+func (h *heard) SetWriteDeadline(time.Time) error { return nil }
+func (h *heard) Close() error                     { return nil }
+
+// hello is what Go's client says first, with a post-quantum key share.
+func hello(name string) string {
+	h := &heard{}
+	_ = tls.Client(h, &tls.Config{ServerName: name, InsecureSkipVerify: true, MinVersion: tls.VersionTLS12}).Handshake() //nolint:gosec // it ends for want of an answer
+	return h.said.String()
+}
+
+// cut puts a hello into records of n bytes.
+func cut(hello string, n int) string {
+	var out []byte
+	for part := range slices.Chunk([]byte(hello[5:]), n) {
+		out = append(binary.BigEndian.AppendUint16(append(out, 22, 3, 1), uint16(len(part))), part...) //nolint:gosec // short
+	}
+	return string(out)
+}
+
+// Each case is asked about with a DENY of app.example and with an ALLOW of it.
+var cases = []struct {
+	title, says string
+	deny, allow string // what comes of it through Envoy: "passes" or "closed"
+	safer       bool   // ours closes it with the DENY, too
+	logged      string // the name, in both logs
+}{
+	{"the name", hello("app.example"), "closed", "passes", false, "app.example"},
+	{"in capitals", hello("APP.example"), "closed", "passes", false, "app.example"},
+	{"another name", hello("other.example"), "passes", "closed", false, "other.example"},
+	{"no name", hello(""), "passes", "closed", false, "-"},
+	{"records of 40 bytes", cut(hello("app.example"), 40), "closed", "passes", false, "app.example"},
+	{"a dot at its end", strings.Replace(hello("app.examplex"), "app.examplex", "app.example.", 1), "passes", "closed", true, "app.example."},
+	{"a character that hosts do not have", strings.Replace(hello("app-example"), "app-example", "app\nexample", 1), "passes", "closed", false, "invalid:app_example"},
+	{"no TLS", "hello, who is there?\n", "passes", "closed", false, "-"},
+	{"an alert before it, and a record of another version", "\x15\x03\x01\x00\x02\x02\x28" + hello("app.example"), "passes", "closed", true, "-"},
+	{"a record of version 4", "\x16\x04" + hello("app.example")[2:], "passes", "closed", true, "-"},
+}
+
+func TestServerNamesBesideEnvoy(t *testing.T) {
+	for _, action := range []string{"DENY", "ALLOW"} {
+		t.Run(action, func(t *testing.T) {
+			lab := sidebyside.Start(t, sidebyside.Options{Port: testmesh.TCP, Edit: func(s *sidebyside.Side, r *testmesh.Resources) { configure(s, r, action) },
+				Serve: func(_ *sidebyside.Side, c *sidebyside.Conn) {
+					if _, err := c.ReadByte(); err == nil {
+						_, _ = io.WriteString(c, "heard") // the client sees it fail
+						_, _ = io.Copy(io.Discard, c)     // a pod that leaves with bytes unread resets the tunnel, and its answer may be lost
+					}
+				}})
+			for _, c := range cases {
+				want := c.deny
+				if action == "ALLOW" {
+					want = c.allow
+				}
+				lab.Each(func(s *sidebyside.Side) {
+					want := want
+					if c.safer && s == lab.Ours {
+						want = "closed"
+					}
+					if got := ask(t, s, c.says); got != want {
+						t.Errorf("%s, %s, %s: %s, want %s", s.Name, action, c.title, got, want)
+					}
+				})
+			}
+			lab.Each(func(s *sidebyside.Side) {
+				if s == lab.Envoy {
+					s.Stop() // it writes every ten seconds, and at its end
+				}
+				var want []string
+				for _, c := range cases {
+					want = append(want, c.logged)
+				}
+				var b []byte
+				for range 100 { // ours writes every second
+					var err error
+					if b, err = os.ReadFile(filepath.Join(s.Dir, "log")); err == nil && strings.Count(string(b), "\n") >= len(want) {
+						break
+					}
+					time.Sleep(100 * time.Millisecond)
+				}
+				if got := strings.Split(strings.TrimSuffix(string(b), "\n"), "\n"); !slices.Equal(got, want) {
+					t.Errorf("%s, %s: the log has\n%q, want\n%q", s.Name, action, got, want)
+				}
+			})
+		})
+	}
+}
+
+// ask opens a tunnel, says something in two pieces, and tells whether the pod heard it.
+func ask(t *testing.T, s *sidebyside.Side, says string) string {
+	t.Helper()
+	c, err := s.Client().Tunnel(sidebyside.Authority)
+	if err != nil { // reset so soon after the 200 that it was not seen
+		return "closed"
+	}
+	defer func() { _ = c.Close() }()
+	for _, part := range []string{says[:10], says[10:]} {
+		if _, err := io.WriteString(c, part); err != nil {
+			break
+		}
+		time.Sleep(10 * time.Millisecond) // so that they are two reads
+	}
+	b := make([]byte, 5)
+	if _, err := io.ReadFull(c, b); err != nil {
+		return "closed"
+	}
+	return "passes"
+}
+
+// configure adds what istiod sends for a TLS port with a policy by connection.sni, and a log.
+func configure(s *sidebyside.Side, r *testmesh.Resources, action string) {
+	r.EachObject(func(o map[string]any) {
+		switch {
+		case o["name"] == "main_internal" && o["listener_filters"] != nil:
+			o["listener_filters"] = append(o["listener_filters"].([]any), object{"name": "envoy.filters.listener.tls_inspector", "typed_config": object{
+				"@type": "type.googleapis.com/envoy.extensions.filters.listener.tls_inspector.v3.TlsInspector", "initial_read_buffer_size": 512}})
+		case o["@type"] == "type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC":
+			o["rules"] = object{"action": action, "policies": object{"ns[default]-policy[sni]-rule[0]": object{
+				"permissions": []any{object{"and_rules": object{"rules": []any{object{"or_rules": object{"rules": []any{
+					object{"requested_server_name": object{"exact": "app.example"}}}}}}}}},
+				"principals": []any{object{"and_ids": object{"ids": []any{object{"any": true}}}}}}}}
+		case o["stat_prefix"] == "inbound-vip|8080|tcp|helloworld.default.svc.cluster.local":
+			o["access_log"] = []any{object{"name": "envoy.access_loggers.file", "typed_config": object{
+				"@type": "type.googleapis.com/envoy.extensions.access_loggers.file.v3.FileAccessLog", "path": filepath.Join(s.Dir, "log"),
+				"log_format": object{"text_format_source": object{"inline_string": "%REQUESTED_SERVER_NAME%\n"}}}}}
+		}
+	})
+}

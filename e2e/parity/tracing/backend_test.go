@@ -1,0 +1,56 @@
+//go:build envoy
+
+package tracing
+
+import (
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"golang.org/x/net/http2"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+)
+
+// serve is the backend, which speaks what the client speaks. The path says what it answers.
+func (s *seen) serve(c *sidebyside.Conn) {
+	if first, err := c.Peek(3); err == nil && string(first) == "PRI" {
+		(&http2.Server{}).ServeConn(c.Socket(), &http2.ServeConnOpts{Handler: s})
+		return
+	}
+	c.ServeHTTP1(func(r *http.Request) bool {
+		s.request(r)
+		status, headers := "200 OK", ""
+		if told, ok := strings.CutPrefix(r.URL.Path, "/status/"); ok {
+			status = told + " Told"
+		}
+		if told, ok := strings.CutPrefix(r.URL.Path, "/grpc/"); ok {
+			headers = "content-type: application/grpc\r\ngrpc-status: " + told + "\r\ngrpc-message: so it is\r\n"
+		}
+		if r.URL.Path == "/hang-up" {
+			return false
+		}
+		_, err := io.WriteString(c, "HTTP/1.1 "+status+"\r\n"+headers+"content-length: 2\r\n\r\nok")
+		return err == nil
+	})
+}
+
+// ServeHTTP is the same in HTTP/2, where the status of gRPC comes in trailers.
+func (s *seen) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	s.request(r)
+	if told, ok := strings.CutPrefix(r.URL.Path, "/grpc/"); ok {
+		w.Header().Set("Content-Type", "application/grpc")
+		w.Header().Set(http.TrailerPrefix+"Grpc-Status", told)
+		w.Header().Set(http.TrailerPrefix+"Grpc-Message", "so it is")
+	}
+	if told, ok := strings.CutPrefix(r.URL.Path, "/status/"); ok {
+		if status, err := strconv.Atoi(told); err == nil {
+			w.WriteHeader(status)
+		}
+	}
+	if r.URL.Path == "/hang-up" {
+		panic(http.ErrAbortHandler)
+	}
+	_, _ = io.WriteString(w, "ok") // who has gone needs none
+}

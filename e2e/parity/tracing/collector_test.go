@@ -1,0 +1,170 @@
+//go:build envoy
+
+package tracing
+
+import (
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+
+	authv3 "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
+	coltracepb "go.opentelemetry.io/proto/otlp/collector/trace/v1"
+	commonpb "go.opentelemetry.io/proto/otlp/common/v1"
+	tracepb "go.opentelemetry.io/proto/otlp/trace/v1"
+	rpcstatus "google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/encoding/gzip"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+)
+
+var _ = gzip.Name // its import lets the collector read what is compressed
+
+// connected is an event of the requests for which a connection was made: which these are is chance.
+const connected = "connect"
+
+// span is what a collector was told, in whatever protocol. Its facts are what the two sides must agree on.
+type span struct {
+	trace, id, parent string
+	facts             map[string]string // name, kind, status, service, resource attributes
+	tags              map[string]string
+}
+
+// collect starts the three collectors of a side, and says where they are by the cluster's name.
+func collect(t *testing.T, s *sidebyside.Side, to *seen) map[string]net.Addr {
+	t.Helper()
+	web, rpc := s.Listen(), s.Listen()
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /api/v2/spans", func(w http.ResponseWriter, r *http.Request) {
+		var list []zipkinSpan
+		if err := json.NewDecoder(r.Body).Decode(&list); err != nil {
+			t.Errorf("%s sends what is no Zipkin JSON: %v", s.Name, err)
+		}
+		for i := range list {
+			n := list[i].neutral()
+			n.facts["sent to"] = r.Host + r.URL.String()
+			to.span(n)
+		}
+		w.WriteHeader(http.StatusAccepted)
+	})
+	mux.HandleFunc("POST /v1/traces", func(w http.ResponseWriter, r *http.Request) {
+		body, err := io.ReadAll(r.Body)
+		m := &coltracepb.ExportTraceServiceRequest{}
+		if err == nil {
+			err = proto.Unmarshal(body, m)
+		}
+		if err != nil {
+			t.Errorf("%s sends what is no OTLP: %v", s.Name, err)
+		}
+		otlp(m, to, r.Host+r.URL.String())
+		w.Header().Set("Content-Type", "application/x-protobuf")
+	})
+	mux.HandleFunc("/authz/", func(_ http.ResponseWriter, r *http.Request) { to.asked(r.Header.Get(caseHeader), r.Header) })
+	server := &http.Server{Handler: mux} //nolint:gosec // of this test, on loopback
+	go func() { _ = server.Serve(web) }()
+	g := grpc.NewServer()
+	coltracepb.RegisterTraceServiceServer(g, &traceService{to: to})
+	authv3.RegisterAuthorizationServer(g, &authorization{to: to})
+	go func() { _ = g.Serve(rpc) }()
+	t.Cleanup(func() {
+		_ = server.Close()
+		g.Stop()
+	})
+	return map[string]net.Addr{zipkinCluster: web.Addr(), otlpHTTPCluster: web.Addr(), otlpGRPCCluster: rpc.Addr()}
+}
+
+type traceService struct {
+	coltracepb.UnimplementedTraceServiceServer
+	to *seen
+}
+
+func (s *traceService) Export(_ context.Context, m *coltracepb.ExportTraceServiceRequest) (*coltracepb.ExportTraceServiceResponse, error) {
+	otlp(m, s.to, "gRPC")
+	return &coltracepb.ExportTraceServiceResponse{}, nil
+}
+
+// authorization allows all that it is asked about.
+type authorization struct {
+	authv3.UnimplementedAuthorizationServer
+	to *seen
+}
+
+func (a *authorization) Check(ctx context.Context, r *authv3.CheckRequest) (*authv3.CheckResponse, error) {
+	md, _ := metadata.FromIncomingContext(ctx)
+	a.to.asked(r.GetAttributes().GetRequest().GetHttp().GetHeaders()[caseHeader], http.Header(md))
+	return &authv3.CheckResponse{Status: &rpcstatus.Status{}}, nil
+}
+
+// zipkinSpan is Zipkin's JSON, version 2, read by its documentation alone (https://zipkin.io/zipkin-api/#/default/post_spans).
+type zipkinSpan struct {
+	TraceID, ID, ParentID, Name, Kind string
+	Timestamp, Duration               int64
+	Shared                            bool
+	LocalEndpoint                     struct{ ServiceName, IPv4 string }
+	Annotations                       []struct{ Value string }
+	Tags                              map[string]string
+}
+
+func (z *zipkinSpan) neutral() *span {
+	f := map[string]string{
+		"name": z.Name, "kind": z.Kind, "service": z.LocalEndpoint.ServiceName, "address": z.LocalEndpoint.IPv4, "shared": fmt.Sprint(z.Shared),
+		"has times": fmt.Sprint(z.Timestamp > 0 && z.Duration > 0),
+	}
+	for _, a := range z.Annotations {
+		if name, _, _ := strings.Cut(a.Value, " "); name != connected { // ours have a duration behind it
+			f["annotation "+name] = "yes"
+		}
+	}
+	return &span{z.TraceID, z.ID, z.ParentID, f, z.Tags}
+}
+
+func otlp(m *coltracepb.ExportTraceServiceRequest, to *seen, where string) {
+	for _, r := range m.GetResourceSpans() {
+		for _, scope := range r.GetScopeSpans() {
+			for _, s := range scope.GetSpans() {
+				n := otlpSpan(s)
+				n.facts["sent to"] = where
+				for _, a := range r.GetResource().GetAttributes() {
+					n.facts["resource "+a.GetKey()] = text(a.GetValue())
+				}
+				n.facts["scope"] = scope.GetScope().GetName()
+				to.span(n)
+			}
+		}
+	}
+}
+
+func otlpSpan(s *tracepb.Span) *span {
+	n := &span{trace: hex.EncodeToString(s.GetTraceId()), id: hex.EncodeToString(s.GetSpanId()), parent: hex.EncodeToString(s.GetParentSpanId()),
+		tags: map[string]string{}}
+	n.facts = map[string]string{
+		"name": s.GetName(), "kind": strings.TrimPrefix(s.GetKind().String(), "SPAN_KIND_"), "tracestate": s.GetTraceState(),
+		"status":    strings.TrimPrefix(s.GetStatus().GetCode().String(), "STATUS_CODE_") + " " + s.GetStatus().GetMessage(),
+		"has times": fmt.Sprint(s.GetStartTimeUnixNano() > 0 && s.GetEndTimeUnixNano() > s.GetStartTimeUnixNano()),
+	}
+	for _, e := range s.GetEvents() {
+		if e.GetName() != connected {
+			n.facts["event "+e.GetName()] = "yes"
+		}
+	}
+	for _, a := range s.GetAttributes() {
+		n.tags[a.GetKey()] = text(a.GetValue())
+	}
+	return n
+}
+
+// text is a value, with its type where that is none of text.
+func text(v *commonpb.AnyValue) string {
+	if s, ok := v.GetValue().(*commonpb.AnyValue_StringValue); ok {
+		return s.StringValue
+	}
+	return v.String()
+}

@@ -1,0 +1,255 @@
+//go:build envoy
+
+package tracing
+
+import (
+	"bufio"
+	"cmp"
+	"flag"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+)
+
+var list = flag.Bool("differences", false, "print every difference, in the form of testdata/differences.txt, rather than fail")
+
+// request is one of testdata/requests.txt.
+type request struct {
+	name, method, path string
+	headers            [][2]string
+}
+
+func requests(t *testing.T) []request {
+	t.Helper()
+	f, err := os.Open("testdata/requests.txt")
+	must(t, err)
+	defer func() { _ = f.Close() }() // read only
+	var all []request
+	for lines := bufio.NewScanner(f); lines.Scan(); {
+		line := lines.Text()
+		if head, ok := strings.CutPrefix(line, "== "); ok {
+			words := strings.Fields(head)
+			r := request{name: words[0], method: "GET", path: "/"}
+			if n := len(words); n > 1 {
+				r.path = words[n-1]
+			}
+			if len(words) > 2 {
+				r.method = words[1]
+			}
+			all = append(all, r)
+			continue
+		}
+		if name, value, ok := strings.Cut(line, ":"); ok && !strings.HasPrefix(line, "#") {
+			r := &all[len(all)-1]
+			r.headers = append(r.headers, [2]string{name, strings.TrimSpace(value)})
+		}
+	}
+	return all
+}
+
+// Every request under every config: the backend gets the same headers, and the collector the same spans.
+func TestSameTracesAsEnvoy(t *testing.T) {
+	configs, requests := configs(t), requests(t)
+	lab, all := start(t, configs)
+	answers := map[*sidebyside.Side]map[string]http.Header{lab.Envoy: {}, lab.Ours: {}}
+	lab.Both(func(s *sidebyside.Side) { send(t, s, configs, requests, answers[s]) })
+	var known *sidebyside.Differences
+	var found [][4]string
+	for end := time.Now().Add(10 * time.Second); ; { // a proxy that is held up sends its last spans after a pause
+		rest(all)
+		known = sidebyside.ReadDifferences(t, "testdata/differences.txt")
+		found = differences(lab, all, answers, configs, requests, known)
+		if !slices.ContainsFunc(found, func(d [4]string) bool { return d[1] == "spans" }) || time.Now().After(end) {
+			break
+		}
+	}
+	for _, d := range found {
+		if *list {
+			fmt.Println(strings.Join(d[:], " | "))
+		} else {
+			t.Errorf("%s: %s: Envoy has %s, we %s", d[0], d[1], d[2], d[3])
+		}
+	}
+	known.AllSeen(t)
+	if n := all[lab.Envoy].count(); n < len(configs)*len(requests)/2 {
+		t.Errorf("Envoy made only %d spans for %d requests: the comparison says little", n, len(configs)*len(requests))
+	}
+}
+
+// differences are those that are not known: the request, what differs, Envoy's value and ours.
+func differences(lab *sidebyside.Lab, all map[*sidebyside.Side]*seen, answers map[*sidebyside.Side]map[string]http.Header, configs []config, requests []request,
+	known *sidebyside.Differences,
+) (found [][4]string) {
+	for _, c := range configs {
+		for _, r := range requests {
+			if byChance(c, r) {
+				continue
+			}
+			name := c.name + "/" + r.name
+			theirs := view(lab.Envoy, all[lab.Envoy], name, &r, answers[lab.Envoy][name])
+			ours := view(lab.Ours, all[lab.Ours], name, &r, answers[lab.Ours][name])
+			onlyIn := func(v, other map[string]string, what string) bool { // of a span that the other side has not made: its number tells
+				span := regexp.MustCompile(`^span (\d+ )?`).FindString(what)
+				return span != "" && other[span+"kind"] == "" && v[span+"kind"] != ""
+			}
+			for _, what := range slices.Sorted(maps.Keys(union(theirs, ours))) {
+				if onlyIn(theirs, ours, what) || onlyIn(ours, theirs, what) {
+					continue
+				}
+				a, b := cmp.Or(theirs[what], "-"), cmp.Or(ours[what], "-")
+				if a != b && !known.Has(name, what, a, b) {
+					found = append(found, [4]string{name, what, a, b})
+				}
+			}
+		}
+	}
+	return found
+}
+
+// someAtRandom tells whether the config has a few requests in a thousand sampled.
+func someAtRandom(c config) bool { return strings.Contains(c.name, "-random-0.") }
+
+// byChance tells whether each side throws dice of its own: the request id decides, and here the proxy makes it.
+func byChance(c config, r request) bool {
+	return someAtRandom(c) && slices.Contains(r.headers, [2]string{"x-request-id", ""})
+}
+
+// send sends all requests to a side, those of a config on one connection.
+func send(t *testing.T, s *sidebyside.Side, configs []config, requests []request, answers map[string]http.Header) {
+	c := s.Client()
+	for i, cfg := range configs {
+		client := c.HTTP(authority(i), cfg.http2)
+		for _, r := range requests {
+			if byChance(cfg, r) {
+				continue
+			}
+			req, err := http.NewRequest(r.method, "http://helloworld:8080"+r.path, nil)
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			name := cfg.name + "/" + r.name
+			req.Header.Set(caseHeader, name)
+			req.Header.Set("User-Agent", "") // none
+			if someAtRandom(cfg) {
+				req.Header.Set("X-Request-Id", "0000ffff-1111-4222-8333-444455556666") // 5535 of 10,000, rather than chance
+			}
+			said := map[string]bool{}
+			for _, h := range r.headers {
+				if !said[h[0]] {
+					req.Header.Del(h[0])
+				}
+				req.Header.Add(h[0], h[1])
+				said[h[0]] = true
+			}
+			resp, err := client.Do(req)
+			if err != nil {
+				t.Errorf("%s: %s: %v", s.Name, name, err)
+				continue
+			}
+			_, _ = io.Copy(io.Discard, resp.Body) // the status counts
+			_ = resp.Body.Close()
+			resp.Header.Set(":status", resp.Status)
+			answers[name] = resp.Header
+		}
+	}
+}
+
+// view is all that a request has led to, a value by name: the headers that the backend got, those that the client got, the spans.
+func view(s *sidebyside.Side, all *seen, name string, r *request, answer http.Header) map[string]string {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	out := map[string]string{"to the backend, times": fmt.Sprint(all.times[name])}
+	for h, v := range all.requests[name] {
+		out["to the backend "+strings.ToLower(h)] = strings.Join(v, ", ")
+	}
+	for h, v := range all.requests[name+mirrored] {
+		out["to the mirror "+strings.ToLower(h)] = strings.Join(v, ", ")
+	}
+	for h, v := range all.questions[name] {
+		out["to the authorizer "+strings.ToLower(h)] = strings.Join(v, ", ")
+	}
+	for h, v := range answer {
+		if h != "Date" && h != "X-Envoy-Upstream-Service-Time" {
+			out["to the client "+strings.ToLower(h)] = strings.Join(v, ", ")
+		}
+	}
+	spans := all.spans[name]
+	out["spans"] = fmt.Sprint(len(spans))
+	slices.SortStableFunc(spans, func(a, b *span) int { return -cmp.Compare(a.facts["kind"], b.facts["kind"]) }) // SERVER before CLIENT
+	for i, n := range spans {
+		at := "span "
+		if i > 0 {
+			at = fmt.Sprintf("span %d ", i+1)
+		}
+		out[at+"trace"], out[at+"id"], out[at+"parent"] = n.trace, n.id, n.parent
+		for k, v := range n.facts {
+			out[at+k] = v
+		}
+		for k, v := range n.tags {
+			out[at+"tag "+k] = v
+		}
+	}
+	given := r.method + r.path
+	for _, h := range r.headers {
+		given += " " + h[1]
+	}
+	ids := named(out, given)
+	for k, v := range out {
+		out[k] = s.Neutral(uuid.ReplaceAllStringFunc(ids.Replace(v), func(id string) string {
+			if strings.Contains(given, id) {
+				return id
+			}
+			return "<UUID " + id[14:15] + ">"
+		}))
+	}
+	return out
+}
+
+var (
+	uuid  = regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}`)
+	hexID = regexp.MustCompile(`\b(?:[0-9a-f]{32}|[0-9a-f]{16})\b`)
+)
+
+// named makes names of the ids that a proxy has made up, so that two proxies' can be compared: which is which, and how long it is.
+func named(values map[string]string, given string) *strings.Replacer {
+	var pairs []string
+	done := map[string]bool{}
+	name := func(id, as string) {
+		if id != "" && !done[id] && !strings.Contains(given, id) && hexID.MatchString(id) {
+			done[id] = true
+			pairs = append(pairs, id, fmt.Sprintf("<%s of %d>", as, len(id)))
+		}
+	}
+	parent := strings.Split(values["to the backend traceparent"]+"---", "-")
+	trace := cmp.Or(values["span trace"], values["to the backend x-b3-traceid"], parent[1])
+	name(trace, "trace")
+	span := cmp.Or(values["span id"], values["to the backend x-b3-spanid"], parent[2])
+	if strings.HasSuffix(trace, span) {
+		name(span, "span, the trace's end,")
+	}
+	name(span, "span")
+	name(values["span 2 id"], "second span")
+	name(values["span parent"], "parent")
+	for _, k := range slices.Sorted(maps.Keys(values)) {
+		for _, id := range hexID.FindAllString(values[k], -1) {
+			name(id, "id")
+		}
+	}
+	return strings.NewReplacer(pairs...)
+}
+
+func union(a, b map[string]string) map[string]string {
+	all := maps.Clone(a)
+	maps.Copy(all, b)
+	return all
+}

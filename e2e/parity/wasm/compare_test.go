@@ -1,0 +1,112 @@
+//go:build envoy
+
+package wasm
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/health"
+	healthv1 "google.golang.org/grpc/health/grpc_health_v1"
+
+	// The type that the configuration names, for the control plane's reading of it.
+	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/wasm/v3"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+func TestMain(m *testing.M) { sidebyside.Main(m) }
+
+type object = map[string]any
+
+const plugin = "../../../waypoint/filters/wasm/testdata/plugin.wasm"
+
+// configure adds a plugin before the router.
+func configure(t testing.TB, r *testmesh.Resources, service, health, module string) {
+	t.Helper()
+	module, err := filepath.Abs(module)
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.Clusters = append(r.Clusters, sidebyside.Cluster("service", service, false), sidebyside.Cluster("health", health, true))
+	hcm := sidebyside.Manager(r)
+	filters := slices.DeleteFunc(hcm["http_filters"].([]any), func(f any) bool { return f.(object)["name"] == "envoy.filters.http.rbac" }) // any method passes
+	hcm["http_filters"] = slices.Insert(filters, len(filters)-1, any(object{"name": "plugin", "typed_config": object{
+		"@type": "type.googleapis.com/envoy.extensions.filters.http.wasm.v3.Wasm",
+		"config": object{
+			"name": "plugin", "failure_policy": "FAIL_RELOAD",
+			"configuration": object{"@type": "type.googleapis.com/google.protobuf.StringValue", "value": "hello"},
+			"vm_config":     object{"runtime": "envoy.wasm.runtime.v8", "code": object{"local": object{"filename": module}}},
+		},
+	}}))
+}
+
+// service is what plugins call.
+func service(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Path == "/deny" {
+		w.Header().Set("X-Why", "because")
+		http.Error(w, "no", http.StatusForbidden)
+		return
+	}
+	body, err := io.ReadAll(r.Body)
+	if err == nil {
+		_, _ = fmt.Fprintf(w, "%s %s %s", r.Method, r.Header.Get("X-Sent"), body)
+	}
+}
+
+// goPlugin compiles testdata/go.
+func goPlugin(t *testing.T) string {
+	t.Helper()
+	out := filepath.Join(t.TempDir(), "plugin.wasm")
+	c := exec.Command("go", "build", "-buildmode=c-shared", "-o", out, ".")
+	c.Dir, c.Env = "testdata/go", append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off", "GOFLAGS=-ldflags=-s")
+	if text, err := c.CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, text)
+	}
+	return out
+}
+
+func TestSameAsEnvoy(t *testing.T) {
+	var requests map[string][]string
+	sidebyside.Read(t, "testdata/requests.yaml", &requests)
+	for _, language := range []string{"rust", "go"} {
+		t.Run(language, func(t *testing.T) {
+			module := plugin
+			if language == "go" {
+				module = goPlugin(t)
+			}
+			lab := sidebyside.Start(t, sidebyside.Options{
+				Serve: sidebyside.Echo,
+				Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
+					l := s.Listen()
+					go func() { _ = http.Serve(l, http.HandlerFunc(service)) }() //nolint:gosec // ends with the listener
+					h := s.Listen()
+					calls, state := grpc.NewServer(), health.NewServer()
+					state.SetServingStatus("up", healthv1.HealthCheckResponse_SERVING)
+					healthv1.RegisterHealthServer(calls, state)
+					go func() { _ = calls.Serve(h) }() // likewise
+					configure(t, r, l.Addr().String(), h.Addr().String(), module)
+				},
+			})
+			got := map[*sidebyside.Side][]sidebyside.Outcome{}
+			lab.Each(func(s *sidebyside.Side) {
+				for v, http2 := range []bool{false, true} {
+					client := s.Client().HTTP(sidebyside.Authority, http2)
+					for _, r := range requests[language] {
+						got[s] = append(got[s], sidebyside.Outcome{Case: strings.Fields(r)[0], Request: fmt.Sprintf("HTTP/%d %s", v+1, r), Values: sidebyside.Ask(client, sidebyside.Authority, r)})
+					}
+				}
+			})
+			lab.Compare(t, got, []string{"wasmcustom"}, "testdata/differences-"+language+".txt")
+		})
+	}
+}

@@ -1,0 +1,138 @@
+package protocol
+
+import (
+	"bufio"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
+)
+
+// tooEarly is how long a pod waits for what must not come.
+const tooEarly = 200 * time.Millisecond
+
+// What a client sends behind a request to change protocols reaches the pod only when that has agreed (CVE-2025-64763): else a pod that
+// does not know upgrades would take it for a request that no policy has seen.
+func TestEarlyDataOfAnUpgrade(t *testing.T) {
+	const smuggled = "GET /smuggled HTTP/1.1\r\nHost: helloworld\r\n\r\n"
+	for name, tc := range map[string]struct {
+		network, answer, then string
+	}{
+		"agreed":  {"127.11.43", "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n", smuggled},
+		"refused": {"127.11.44", "HTTP/1.1 200 OK\r\nContent-Length: 2\r\nConnection: close\r\n\r\nno", ""},
+	} {
+		t.Run(name, func(t *testing.T) {
+			got := make(chan string, 4)
+			n := start(t, ours(t), tc.network, func(c net.Conn) {
+				defer func() { _ = c.Close() }() // it is over
+				r := bufio.NewReader(c)
+				req, err := http.ReadRequest(r)
+				if err != nil {
+					got <- "no request: " + err.Error()
+					return
+				}
+				if req.URL.Path != "/upgrade" {
+					got <- req.URL.Path
+					return
+				}
+				_ = c.SetReadDeadline(time.Now().Add(tooEarly))
+				if b, err := r.ReadByte(); !errors.Is(err, os.ErrDeadlineExceeded) {
+					got <- "too early: " + string(b)
+					return
+				}
+				_, _ = io.WriteString(c, tc.answer) // what fails the client sees
+				_ = c.SetReadDeadline(time.Now().Add(patience))
+				rest := make([]byte, len(tc.then))
+				_, err = io.ReadFull(r, rest)
+				got <- string(rest)
+				if err != nil {
+					got <- err.Error()
+				}
+			})
+			c, err := n.tunnel(n.hboneConn())
+			must(t, err)
+			_, err = io.WriteString(c, "GET /upgrade HTTP/1.1\r\nHost: helloworld\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"+smuggled)
+			must(t, err)
+			if g := <-got; g != tc.then {
+				t.Errorf("the pod has got %q, want %q", g, tc.then)
+			}
+			resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+			must(t, err)
+			_ = resp.Body.Close() // the status is all that counts
+			if want := tc.answer[9:12]; resp.Status[:3] != want {
+				t.Errorf("status %s, want %s", resp.Status, want)
+			}
+		})
+	}
+}
+
+// The proxy's own CONNECT to a pod is followed by nothing until the pod has said 200, however much the client has sent already.
+func TestEarlyDataOfAConnect(t *testing.T) {
+	var early, tunnels atomic.Int64
+	app := edgeApp(t)
+	n := startWith(t, ours(t), "127.11.45", func(addr string, config *tls.Config) {
+		servePeers(t, addr, config, new(atomic.Int64), func(s *hbonepeer.Stream, _ string) {
+			time.Sleep(tooEarly)
+			if s.Unread() > 0 {
+				early.Add(1)
+			}
+			tunnels.Add(1)
+			if s.Answer(http.StatusOK) == nil {
+				carry(s, app)
+			}
+		})
+	}, withoutPolicy)
+	c, err := n.tunnel(n.hboneConn())
+	must(t, err)
+	must(t, ask(c))
+	if early.Load() > 0 || tunnels.Load() == 0 {
+		t.Errorf("%d of %d tunnels had bytes before the pod's answer", early.Load(), tunnels.Load())
+	}
+}
+
+// Trailers are held to the limits of heads: who sends more loses the stream, and the connection goes on.
+func TestHugeTrailers(t *testing.T) {
+	var reached atomic.Int64
+	n := start(t, ours(t), "127.11.46", app(&reached))
+	other := bystander(t, n)
+	before := peakMemory(t, n)
+	for where, dial := range attackers(n) {
+		t.Run(where, func(t *testing.T) {
+			c, err := dial()
+			must(t, err)
+			defer func() { _ = c.Close() }() // it is over
+			_ = c.SetDeadline(time.Now().Add(patience))
+			f := http2.NewFramer(c, c)
+			_, err = io.WriteString(c, http2.ClientPreface)
+			must(t, errors.Join(err, f.WriteSettings()))
+			const times = 20
+			block := manyReferences("x")
+			for i := range uint32(times) {
+				must(t, errors.Join(request(f, 2*i+1, "/wait"), f.WriteHeaders(http2.HeadersFrameParam{StreamID: 2*i + 1, EndStream: true, EndHeaders: true, BlockFragment: block})))
+			}
+			must(t, f.WritePing(false, [8]byte{1}))
+			resets := 0
+			untilPong(t, f, func(frame http2.Frame) {
+				if _, reset := frame.(*http2.RSTStreamFrame); reset {
+					resets++
+				}
+			})
+			if resets != times {
+				t.Errorf("%d of %d streams were reset", resets, times)
+			}
+		})
+	}
+	other(t)
+	if grown := peakMemory(t, n) - before; grown > 32<<20 { // one list decoded would be 36 MB
+		t.Errorf("the peak of memory has grown by %d MiB", grown>>20)
+	}
+}

@@ -1,0 +1,99 @@
+package protocol
+
+import (
+	"errors"
+	"io"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+)
+
+// Long heads that never end, or whose requests are never answered, hold no more than a part of a small proxy's memory, however many there
+// are; and a client that asks for little is answered beside them.
+func TestLongHeads(t *testing.T) {
+	for name, tc := range map[string]struct {
+		network string
+		attack  func(*testing.T, *node)
+	}{
+		"HTTP/1.1, half of them": {"127.11.52", halfHeads},
+		"HTTP/2, unanswered":     {"127.11.53", unanswered},
+		"trailers, unanswered":   {"127.11.54", withTrailers},
+		"HTTP/2, half of them":   {"127.11.55", halfHeads2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			var reached atomic.Int64
+			n := startEdited(t, ours(t), tc.network, app(&reached), withoutPolicy, "GOMEMLIMIT="+edgeLimit)
+			memory := watchMemory(t, n)
+			other := bystander(t, n)
+			tc.attack(t, n)
+			time.Sleep(500 * time.Millisecond) // the bystander's turn
+			other(t)
+			if most := memory(); most > edgeMost {
+				t.Errorf("%.1f MB of memory, which is more than %.1f MB", float64(most)/1e6, float64(edgeMost)/1e6)
+			}
+		})
+	}
+}
+
+// halfHeads begins 1,800 requests, 90 MB of heads.
+func halfHeads(t *testing.T, n *node) {
+	head := "GET / HTTP/1.1\r\nHost: a\r\n" + strings.Repeat("X: "+strings.Repeat("a", 1021)+"\r\n", 50)
+	for range 20 {
+		h := n.hboneConn()
+		for range 90 {
+			tunnel, err := n.tunnel(h)
+			must(t, err)
+			_, _ = io.WriteString(tunnel, head) // may be refused
+		}
+	}
+}
+
+// halfHeads2 begins 1,800 requests of HTTP/2, 210 MB of heads: each a field in eight frames that never ends.
+func halfHeads2(t *testing.T, n *node) {
+	field := append([]byte{0x10, 1, 'x', 0x7f, 0xff, 0xff, 0x3f}, long...) // a value of a megabyte
+	for range 20 {
+		inManyTunnels(t, n, func(f *http2.Framer, id uint32) error {
+			switch {
+			case id == 1:
+				return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: field})
+			case id < 16:
+				return f.WriteContinuation(1, false, field)
+			}
+			return nil
+		})
+	}
+}
+
+// unanswered makes 9,000 requests in 90 tunnels, 130 MB of heads.
+func unanswered(t *testing.T, n *node) {
+	inManyTunnels(t, n, func(f *http2.Framer, id uint32) error { return request(f, id, "/wait", "x", long) })
+}
+
+// withTrailers is unanswered with the same bytes in trailers.
+func withTrailers(t *testing.T, n *node) {
+	inManyTunnels(t, n, func(f *http2.Framer, id uint32) error {
+		return errors.Join(request(f, id, "/wait"), f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndStream: true, EndHeaders: true, BlockFragment: fields("x", long)}))
+	})
+}
+
+// long makes a frame of HEADERS as long as frames may be.
+var long = strings.Repeat("a", 14_500)
+
+func inManyTunnels(t *testing.T, n *node, request func(f *http2.Framer, id uint32) error) {
+	h := n.hboneConn()
+	for range 90 {
+		tunnel, err := n.tunnel(h)
+		must(t, err)
+		_, err = io.WriteString(tunnel, http2.ClientPreface)
+		f := http2.NewFramer(tunnel, nil)
+		must(t, errors.Join(err, f.WriteSettings()))
+		for i := range uint32(100) {
+			if request(f, 2*i+1) != nil {
+				break
+			}
+		}
+	}
+}

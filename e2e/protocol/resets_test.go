@@ -1,0 +1,113 @@
+package protocol
+
+import (
+	"crypto/tls"
+	"encoding/binary"
+	"errors"
+	"io"
+	"net"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+)
+
+// mostUnseen is how many streams may be reset before a server written with Rust's h2, such as ztunnel, has looked at them. With one more it
+// ends the connection, and with it the tunnels of everybody.
+const mostUnseen = 20
+
+// A client that gives its requests up before they have been looked at does not make the proxy lose its connection to a pod's node.
+func TestResetsOfUnseenStreams(t *testing.T) {
+	var tunnels, worst atomic.Int64
+	n := startWith(t, ours(t), "127.11.56", func(addr string, config *tls.Config) {
+		l, err := tls.Listen("tcp", addr, config)
+		must(t, err)
+		t.Cleanup(func() { _ = l.Close() })
+		go func() {
+			for {
+				c, err := l.Accept()
+				if err != nil {
+					return // the test is over
+				}
+				go countUnseen(c, &tunnels, &worst)
+			}
+		}()
+	}, withoutPolicy)
+	for range 5 {
+		h := n.hboneConn()
+		for i := range 6 {
+			tunnel, err := n.tunnel(h)
+			must(t, err)
+			_, err = io.WriteString(tunnel, http2.ClientPreface)
+			f := http2.NewFramer(tunnel, nil)
+			must(t, errors.Join(err, f.WriteSettings()))
+			for id := uint32(1); id < 160; id += 2 {
+				must(t, request(f, id, "/"))
+			}
+			time.Sleep(time.Duration(i) * 100 * time.Microsecond)
+			for id := uint32(1); id < 160; id += 2 {
+				must(t, f.WriteRSTStream(id, http2.ErrCodeCancel))
+			}
+		}
+	}
+	time.Sleep(100 * time.Millisecond) // the last ones arrive
+	if got := worst.Load(); got > mostUnseen {
+		t.Errorf("%d streams were reset before the server had looked at them, %d are allowed", got, mostUnseen)
+	}
+	t.Logf("%d tunnels, at most %d unseen", tunnels.Load(), worst.Load())
+}
+
+// countUnseen takes CONNECTs as h2 of Rust does: it reads what has come before it looks at new streams.
+func countUnseen(c net.Conn, tunnels, worst *atomic.Int64) {
+	defer func() { _ = c.Close() }() // it is over
+	if _, err := io.ReadFull(c, make([]byte, len(http2.ClientPreface))); err != nil {
+		return
+	}
+	f := http2.NewFramer(c, nil)
+	if f.WriteSettings() != nil {
+		return
+	}
+	const header = 9
+	buf, have := make([]byte, 64<<10), 0
+	for {
+		n, err := c.Read(buf[have:])
+		if err != nil {
+			return
+		}
+		have += n
+		unseen, resets := map[uint32]bool{}, int64(0)
+		b := buf[:have]
+		for len(b) >= header {
+			size := header + int(b[0])<<16 + int(b[1])<<8 + int(b[2])
+			if len(b) < size {
+				break
+			}
+			id, ack := binary.BigEndian.Uint32(b[5:]), b[4]&1 != 0
+			switch typ := http2.FrameType(b[3]); {
+			case typ == http2.FrameHeaders:
+				tunnels.Add(1)
+				unseen[id] = true
+			case typ == http2.FrameRSTStream && unseen[id]:
+				resets++
+				delete(unseen, id)
+			case typ == http2.FrameSettings && !ack:
+				err = f.WriteSettingsAck()
+			case typ == http2.FramePing && !ack:
+				err = f.WritePing(true, [8]byte(b[header:size]))
+			}
+			if err != nil {
+				return
+			}
+			b = b[size:]
+		}
+		have = copy(buf, b)
+		for old := worst.Load(); resets > old && !worst.CompareAndSwap(old, resets); old = worst.Load() {
+		}
+		for id := range unseen {
+			if f.WriteHeaders(http2.HeadersFrameParam{StreamID: id, EndHeaders: true, BlockFragment: fields(":status", "200")}) != nil {
+				return
+			}
+		}
+	}
+}

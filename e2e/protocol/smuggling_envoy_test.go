@@ -1,0 +1,92 @@
+//go:build envoy
+
+package protocol
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+)
+
+// Envoy's column is what Envoy does, and in no case lets ours more through.
+func TestSmugglingBesideEnvoy(t *testing.T) { http1.testEnvoy(t, "127.11.24") }
+
+func TestTranslationBesideEnvoy(t *testing.T) { http2ToHTTP1.testEnvoy(t, "127.11.49") }
+
+func TestAnswersBesideEnvoy(t *testing.T) {
+	answers.ask(t, istioEnvoy(), "127.11.51", func(c *smuggling) *[]string { return &c.envoy })
+}
+
+func (x *table) testEnvoy(t *testing.T, network string) {
+	t.Helper()
+	x.beside(t)
+	intro, cases := x.read(t)
+	r := &recorder{}
+	n := start(t, istioEnvoy(), network, r.serve)
+	for i, got := range smuggle(t, n, r, cases, x.converse) {
+		c := cases[i]
+		switch {
+		case came(got, c.envoy):
+		case *update:
+			c.envoy = got
+		default:
+			t.Errorf("%s: Envoy has\n%s\nthe file has\n%s", c.title, strings.Join(got, "\n"), strings.Join(c.envoy, "\n"))
+		}
+		if ours, theirs := passed(c.ours), passed(c.envoy); ours > theirs {
+			t.Errorf("%s: %d requests reach the pod through us, %d through Envoy", c.title, ours, theirs)
+		}
+	}
+	for _, problem := range r.ambiguous() {
+		t.Log("Envoy: ", problem)
+	}
+	if *update {
+		x.write(t, intro, cases)
+	}
+}
+
+// mayBeLost marks an answer in Envoy's column that does not always arrive: where Envoy closes the connection behind its answer, the
+// end of the tunnel can overtake that.
+const mayBeLost = " (may be lost)"
+
+// came says whether got is what a column of the file has.
+func came(got, column []string) bool {
+	for _, want := range column {
+		answer, lost := strings.CutSuffix(want, mayBeLost)
+		if len(got) > 0 && got[0] == answer {
+			got = got[1:]
+		} else if !lost {
+			return false
+		}
+	}
+	return len(got) == 0
+}
+
+// istioEnvoy is the stock Envoy with the runtime flag of Istio's bootstrap that matters here (pkg/bootstrap/config.go): a fragment
+// is cut off the path, where Envoy alone refuses the request.
+func istioEnvoy() proxyproc.Subject {
+	return proxyproc.Subject{Name: "envoy", Start: func(ctx context.Context, s proxyproc.Setup) (proxyproc.Proxy, error) {
+		r, err := s.Config.Resources()
+		if err != nil {
+			return nil, err
+		}
+		text, err := testmesh.Envoy(r, s.Identity)
+		if err != nil {
+			return nil, err
+		}
+		return envoy.Start(ctx, envoy.Config{Bootstrap: text, Runtime: map[string]any{"envoy.reloadable_features.http_reject_path_with_fragment": false}})
+	}}
+}
+
+// passed counts the requests that reached the pod.
+func passed(lines []string) (n int) {
+	for _, l := range lines {
+		if strings.Contains(l, ", body ") || strings.Contains(l, ", not a request") {
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,148 @@
+package protocol
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+
+	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
+	"github.com/gowaypoint/gowaypoint/waypoint/message"
+)
+
+// Both ends of HBONE are package peer, as strict as a ztunnel. Where a test needs thousands of tunnels there are leaner ones: crowd_test.go.
+
+// strictPod answers CONNECT and carries each tunnel to app over a TCP connection. It counts the connections that come.
+func strictPod(t *testing.T, addr string, config *tls.Config, connections *atomic.Int64, app func(net.Conn)) {
+	t.Helper()
+	servePeers(t, addr, config, connections, func(s *hbonepeer.Stream, _ string) {
+		if s.Answer(http.StatusOK) == nil {
+			carry(s, app)
+		}
+	})
+}
+
+// servePeers gives handler each tunnel that comes to addr.
+func servePeers(t *testing.T, addr string, config *tls.Config, connections *atomic.Int64, handler func(*hbonepeer.Stream, string)) {
+	t.Helper()
+	l, err := tls.Listen("tcp", addr, config)
+	must(t, err)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for {
+			nc, err := l.Accept()
+			if err != nil {
+				return // the listener is closed
+			}
+			connections.Add(1)
+			go func() {
+				c, err := hbonepeer.Server(nc, handler)
+				if err != nil {
+					return // the proxy has gone
+				}
+				select {
+				case <-t.Context().Done():
+				case <-c.Done():
+				}
+				c.Close()
+			}()
+		}
+	}()
+	t.Cleanup(func() { _ = l.Close(); <-done })
+}
+
+// carry gives app one end of a TCP connection, whose other end is the tunnel.
+func carry(s *hbonepeer.Stream, app func(net.Conn)) {
+	near, far, err := socketPair()
+	if err != nil {
+		s.Reset(http2.ErrCodeConnect)
+		return
+	}
+	go app(far)
+	join(near, s)
+}
+
+// join copies both ways, half-closes and resets included, until both ways have ended.
+func join(c *net.TCPConn, s *hbonepeer.Stream) {
+	in := make(chan struct{})
+	go func() {
+		defer close(in)
+		if _, err := io.Copy(c, struct{ io.Reader }{s}); err != nil {
+			_ = c.SetLinger(0) // the other end must not take it for an end
+			_ = c.Close()
+			return
+		}
+		_ = c.CloseWrite() // the other end may have gone
+	}()
+	if _, err := io.Copy(struct{ io.Writer }{s}, struct{ io.Reader }{c}); err != nil {
+		s.Reset(http2.ErrCodeCancel)
+	}
+	_ = s.CloseWrite() // as above
+	<-in
+	_ = c.Close() // both ways have ended
+}
+
+// hboneConn is an HBONE connection of an honest client. A proxy that sends more than it may fails the test.
+func (n *node) hboneConn() *hbonepeer.Conn {
+	n.t.Helper()
+	raw, err := n.dialTLS()
+	must(n.t, err)
+	c, err := hbonepeer.Client(raw)
+	must(n.t, err)
+	n.t.Cleanup(func() {
+		if err := c.Err(); errors.Is(err, hbonepeer.ErrWindow) {
+			n.t.Error(err)
+		}
+		c.Close()
+	})
+	return c
+}
+
+// tunnel is a client's, as package message has them: what is done in it can be done in leaner ones, too.
+type tunnel struct{ hbonepeer.Tunnel }
+
+func (t tunnel) Reset(code message.ResetCode) { t.Stream.Reset(http2.ErrCode(code)) }
+
+// OnReset calls nobody: a reset shows in reading.
+func (tunnel) OnReset(func(*message.ResetError)) {}
+
+// tunnel opens one to the service.
+func (n *node) tunnel(c *hbonepeer.Conn) (t tunnel, err error) {
+	ctx, cancel := context.WithTimeout(n.t.Context(), patience)
+	defer cancel()
+	for {
+		s, err := c.Open(n.config.Authority())
+		if err == nil {
+			defer context.AfterFunc(ctx, func() { s.Reset(http2.ErrCodeCancel) })()
+			return tunnel{hbonepeer.Tunnel{Stream: s}}, s.Answered()
+		}
+		// A tunnel counts until both sides have ended it.
+		if !errors.Is(err, hbonepeer.ErrFull) || c.Away() || ctx.Err() != nil {
+			return t, err
+		}
+		time.Sleep(5 * time.Millisecond)
+	}
+}
+
+// socket is a TCP connection whose other end is a tunnel to the service.
+func (n *node) socket(c *hbonepeer.Conn) (*net.TCPConn, error) {
+	t, err := n.tunnel(c)
+	if err != nil {
+		return nil, err
+	}
+	near, far, err := socketPair()
+	if err != nil {
+		t.Reset(message.Cancel)
+		return nil, err
+	}
+	go join(near, t.Stream)
+	return far, nil
+}

@@ -1,0 +1,126 @@
+package protocol
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/net/http2"
+	"golang.org/x/net/http2/hpack"
+)
+
+// http2ToHTTP1 has requests of HTTP/2 on their way to a pod that speaks HTTP/1.1. "> name: value" is a field, ">> " data, both with Go
+// escapes; fields behind data are trailers. ":method" GET, ":scheme" http, ":authority" a and ":path" @ are there, in this order,
+// unless the case has them itself; "> -:path" leaves one out. The last frame ends the stream, unless a line "> ..." stands behind it.
+var http2ToHTTP1 = table{"testdata/translation.txt", sentFrames, converse2, 40}
+
+// What HTTP/2 can say and HTTP/1.1 cannot, or says otherwise, is refused, or reaches the pod in one way only.
+func TestTranslation(t *testing.T) { http2ToHTTP1.test(t, "127.11.48") }
+
+func sentFrames(t *testing.T, prose, path string) []byte {
+	t.Helper()
+	var b bytes.Buffer
+	b.WriteString(http2.ClientPreface)
+	f := http2.NewFramer(&b, nil)
+	f.AllowIllegalWrites = true
+	must(t, f.WriteSettings())
+
+	usual := []string{":method", "GET", ":scheme", "http", ":authority", "a", ":path", path}
+	var heads [][]string // the head, then trailers
+	var data []string
+	open := false
+	for l := range strings.SplitSeq(prose, "\n") {
+		l, ok := strings.CutPrefix(l, ">")
+		if !ok {
+			continue
+		}
+		l, isData := strings.CutPrefix(l, ">")
+		l = strings.NewReplacer(`"`, `\"`, "@", path).Replace(strings.TrimPrefix(l, " "))
+		s, err := strconv.Unquote(`"` + l + `"`)
+		must(t, err)
+		switch {
+		case isData:
+			data = append(data, s)
+			continue
+		case s == "...":
+			open = true
+			continue
+		}
+		if len(heads) == 0 || len(heads) == 1 && len(data) > 0 {
+			heads = append(heads, nil)
+		}
+		name, left := strings.CutPrefix(s, "-")
+		value := ""
+		if at := strings.Index(s[1:], ": "); !left && at >= 0 {
+			name, value = s[:at+1], s[at+3:]
+		}
+		for i := 0; len(heads) == 1 && i < len(usual); i += 2 {
+			if usual[i] == name {
+				usual = append(usual[:i:i], usual[i+2:]...)
+			}
+		}
+		if !left {
+			heads[len(heads)-1] = append(heads[len(heads)-1], name, value)
+		}
+	}
+	if len(heads) == 0 {
+		heads = [][]string{nil}
+	}
+	heads[0] = append(usual, heads[0]...)
+	for i, head := range heads {
+		last := i == len(heads)-1 && (i == 1 || len(data) == 0)
+		must(t, f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, EndHeaders: true, EndStream: last && !open, BlockFragment: fields(head...)}))
+		for k := 0; i == 0 && k < len(data); k++ {
+			must(t, f.WriteData(1, k == len(data)-1 && len(heads) == 1 && !open, []byte(data[k])))
+		}
+	}
+	return b.Bytes()
+}
+
+// converse2 sends everything and returns the answer's status, or how the proxy refused.
+func converse2(c *net.TCPConn, b []byte) (lines []string) {
+	if _, err := c.Write(b); err != nil {
+		return []string{"write: " + err.Error()}
+	}
+	status := ""
+	f := http2.NewFramer(c, bufio.NewReader(c))
+	d := hpack.NewDecoder(4096, func(h hpack.HeaderField) {
+		if h.Name == ":status" {
+			status = h.Value
+		}
+	})
+	for {
+		_ = c.SetReadDeadline(time.Now().Add(quiet)) // fails on a closed socket only, and Read then tells
+		frame, err := f.ReadFrame()
+		switch {
+		case errors.Is(err, os.ErrDeadlineExceeded):
+			return append(lines, "open")
+		case errors.Is(err, io.EOF), err != nil && strings.Contains(err.Error(), "reset by peer"):
+			return append(lines, "closed")
+		case err != nil:
+			return append(lines, err.Error())
+		}
+		switch frame := frame.(type) {
+		case *http2.HeadersFrame:
+			if _, err := d.Write(frame.HeaderBlockFragment()); err != nil {
+				return append(lines, err.Error())
+			}
+			lines = append(lines, status)
+		case *http2.RSTStreamFrame:
+			return append(lines, fmt.Sprintf("reset %v", frame.ErrCode))
+		case *http2.GoAwayFrame:
+			return append(lines, fmt.Sprintf("GOAWAY %v", frame.ErrCode))
+		}
+		if frame.Header().Flags.Has(http2.FlagDataEndStream) && (frame.Header().Type == http2.FrameData || frame.Header().Type == http2.FrameHeaders) {
+			return lines
+		}
+	}
+}
