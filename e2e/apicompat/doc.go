@@ -1,8 +1,7 @@
-// Package released has programs that were written against earlier versions. Each uses all that the public packages had then, with the types that it had, and
-// has to compile. docs/reference/compatibility.md says what is promised.
+// Package apicompat verifies that the stable Go packages are backward
+// compatible with every released commit. docs/reference/compatibility.md lists
+// the guarantees.
 //
-// There is one for each version that counts as released. This makes the next:
-//
-//	git worktree add --detach /tmp/released VERSION
-//	go run ./released/gen -version VERSION /tmp/released > released/main_VERSION_test.go
+// The test reads the releases from git, so it requires a clone with full
+// history.
 package apicompat
