@@ -1,4 +1,4 @@
-# Run by `make lint`, once for each module: the root, e2e and e2e/bench/authz. Paths are those of this file's folder.
+# Run by `make lint`, once for each module. Paths are those of this file's folder.
 version: "2"
 run:
   allow-serial-runners: true # a second run on this machine waits rather than fails

@@ -1,18 +1,24 @@
 #!/usr/bin/env bash
-# Fuzzes the targets whose turn it is: run after run all of them, in the order of their files. Which ones is decided by the number of
-# commits, so that the same commit always fuzzes the same ones (in a shallow clone, which does not know it, by the day).
+# Runs some of the fuzz targets. The selection rotates with the number of
+# commits, so a given commit always fuzzes the same targets. In a shallow clone
+# it rotates daily.
 #
-#   FUZZTIME   seconds, for all targets of this run together (300)
-#   COUNT      how many targets take part (1)
-#   TARGETS    a regular expression of targets to take instead, as `package Name`: TARGETS='h2 Fuzz' or TARGETS=. for all
-#   TURN       a number to choose by instead of the commits
-#   PARALLEL   processes that fuzz (the number of processors)
-#   KEEP       how many inputs that reach something new are kept as files, per target and run (5)
+#   FUZZTIME  Total duration in seconds (default 300).
+#   COUNT     Number of targets to run (default 1).
+#   PREFER    Package directories, separated by spaces. If any of them has a
+#             target, only their targets take part in the rotation.
+#   TARGETS   A regular expression that selects targets by "package Name" in
+#             place of the rotation, such as 'h2 Fuzz'. TARGETS=. selects all.
+#   TURN      A number to rotate by in place of the number of commits.
+#   PARALLEL  Number of fuzzing processes (default: the number of CPUs).
+#   KEEP      Number of new inputs to save per target (default 5).
 #
-# What it keeps is in the package's testdata/fuzz, where `go test` runs it from then on: commit it.
+# Inputs that increase coverage are saved in the package's testdata/fuzz, where
+# `go test` runs them. Commit them.
 #
-# The script fails if an input fails, and fails again when `go test` runs it by itself. Go's fuzzer also ends with an error when its own deadline
-# meets a worker, or when the system killed one: that is said, and is no failure.
+# The script fails only if an input also fails under plain `go test`. Go's fuzzer
+# reports an error when its deadline interrupts a worker or the system kills
+# one, and those are not failures of the code.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -26,6 +32,8 @@ else
 		TURN=$(git rev-list --count HEAD)
 		[ "$(git rev-parse --is-shallow-repository)" = false ] || TURN=$(($(date +%s) / 86400))
 	fi
+	mapfile -t preferred < <(for dir in ${PREFER:-}; do printf '%s\n' "${all[@]}" | grep "^$dir " || true; done)
+	[ ${#preferred[@]} -eq 0 ] || all=("${preferred[@]}")
 	chosen=()
 	for ((i = 0; i < ${COUNT:-1}; i++)); do
 		chosen+=("${all[(TURN * ${COUNT:-1} + i) % ${#all[@]}]}")
@@ -39,27 +47,28 @@ module=$(go list -m)
 cache=$(go env GOCACHE)/fuzz
 output=$(mktemp)
 trap 'rm -f "$output"' EXIT
-# No input may take 4 GiB: each process that tests has that much address space, of which Go reserves two from the beginning. And whatever hangs,
-# the fuzzer ends two minutes after its time.
+# Each test process gets 4 GiB of address space, of which Go reserves 2 GiB at
+# startup. A fuzzer that hangs is stopped two minutes after its time is up.
 bounded="bash -c 'ulimit -v 4194304; exec timeout --foreground -k 30 -s INT $((each + 120)) \"\$0\" \"\$@\"'"
 for target in "${chosen[@]}"; do
 	read -r dir name <<<"$target"
-	# An input that reaches something new is made smaller for 5 s at most, not for Go's 60, in which nothing else happens.
+	# Minimizing an input pauses fuzzing, so it gets 5 s instead of Go's 60 s.
 	if ! go test "./$dir" -exec "$bounded" -run='^$' -fuzz="^$name\$" -fuzztime="${each}s" -fuzzminimizetime=5s \
 		${PARALLEL:+-parallel "$PARALLEL"} 2>&1 | tee "$output"; then
-		# An input runs ten times, with ten seconds for each, which is what the fuzzer gives it. Where there is none, all that are known run once.
+		# Run the failing input ten times, with the fuzzer's limit of 10 s per run.
+		# If no input was saved, run every known input once.
 		input=$(sed -n 's|^ *Failing input written to .*/||p' "$output" | tail -n 1)
 		again=(go test "./$dir" -run="^$name\$/$input" -count=$([ -n "$input" ] && echo 10 || echo 1) -failfast -timeout=100s)
 		echo
-		echo "The fuzzer ended with an error. Does it come again? ${again[*]}"
+		echo "The fuzzer failed. Trying to reproduce it: ${again[*]}"
 		if ! "${again[@]}" -exec "$bounded"; then
 			echo "FAILED: $target${input:+, with $dir/testdata/fuzz/$name/$input}"
-			echo "Commit that file with what mends it: it is a test from then on."
+			echo "Commit that file with the fix, as a regression test."
 			exit 1
 		fi
-		echo "It does not, and is no failure.${input:+ The input is $dir/testdata/fuzz/$name/$input}"
+		echo "The failure did not reproduce and is ignored.${input:+ The input is $dir/testdata/fuzz/$name/$input}"
 	fi
-	# Small inputs say as much as large ones, and are read by people.
+	# Keep only small inputs, which are easier to read.
 	mkdir -p "$dir/testdata/fuzz/$name"
 	kept=0
 	while read -r file; do

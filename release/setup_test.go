@@ -30,25 +30,17 @@ func platforms(t *testing.T) []target {
 	return targets
 }
 
-// tool returns the path of a program of Debian's, which is installed if it is missing and the test may do so.
+// This returns the path of the program name from the Debian package pkg. If the
+// program is missing, the test is skipped, or fails under CI.
 func tool(t *testing.T, name, pkg string) string {
 	t.Helper()
 	if path, err := exec.LookPath(name); err == nil {
 		return path
 	}
-	why := "only root can install it, with apt-get"
-	if _, err := exec.LookPath("apt-get"); err == nil && os.Getuid() == 0 {
-		install := "apt-get install -qy --no-install-recommends " + pkg
-		out, err := exec.CommandContext(t.Context(), "sh", "-c", install+" || { apt-get update -q && "+install+"; }").CombinedOutput()
-		if err == nil {
-			return name
-		}
-		why = string(out)
-	}
 	if os.Getenv("CI") == "true" {
-		t.Fatalf("%s is needed: %s", name, why)
+		t.Fatalf("%s is not installed (Debian package %s)", name, pkg)
 	}
-	t.Skipf("NOT LOOKED AT, for want of %s: %s", name, why)
+	t.Skipf("%s is not installed (Debian package %s); run make install-deps", name, pkg)
 	return ""
 }
 

@@ -19,7 +19,7 @@ func wrkRows() []Row {
 }
 
 func runWrk(ctx context.Context, s *session) error {
-	path, err := load.FindWrk(ctx)
+	path, err := load.FindWrk()
 	if errors.Is(err, load.ErrNoWrk) {
 		return &LeftOut{Row: s.sample.Row, Subject: s.sample.Subject, Reason: err.Error()}
 	}

@@ -60,14 +60,11 @@ func startDemo(t *testing.T, flags ...string) demo {
 	return d
 }
 
-// browser installs chromium if need be, and opens a window. Mistakes of scripts are kept.
+// This opens a Chromium window. The returned function lists the script errors so far.
 func browser(t *testing.T) (ctx context.Context, mistakes func() []string) {
 	t.Helper()
 	if _, err := exec.LookPath("chromium"); err != nil {
-		install := "apt-get install -qy --no-install-recommends chromium || { apt-get update -q && apt-get install -qy --no-install-recommends chromium; }"
-		if out, err := exec.CommandContext(t.Context(), "sh", "-c", install).CombinedOutput(); err != nil {
-			t.Fatalf("there is no chromium, and Debian's cannot be installed: %v\n%s", err, out)
-		}
+		t.Fatal("chromium is not installed; run make install-deps")
 	}
 	options := append(slices.Clone(chromedp.DefaultExecAllocatorOptions[:]), chromedp.NoSandbox, chromedp.StartTimeout(2*time.Minute))
 	allocated, stop := chromedp.NewExecAllocator(t.Context(), options...)

@@ -11,28 +11,16 @@ import (
 	"time"
 )
 
-// ErrNoWrk is that wrk is not here and cannot be had.
-var ErrNoWrk = errors.New("wrk is not installed, and apt-get cannot install it")
+// ErrNoWrk is returned by [FindWrk] if wrk is not in the PATH.
+var ErrNoWrk = errors.New("wrk is not installed; run make install-deps")
 
-// FindWrk returns the path of wrk, and installs Debian's package if there is none. That needs root and apt-get.
-func FindWrk(ctx context.Context) (string, error) {
-	if path, err := exec.LookPath("wrk"); err == nil {
-		return path, nil
-	}
-	apt, err := exec.LookPath("apt-get")
-	if err != nil || os.Geteuid() != 0 {
+// FindWrk returns the path of the wrk binary, or [ErrNoWrk].
+func FindWrk() (string, error) {
+	path, err := exec.LookPath("wrk")
+	if err != nil {
 		return "", ErrNoWrk
 	}
-	install := func() error {
-		return exec.CommandContext(ctx, apt, "install", "-y", "--no-install-recommends", "wrk").Run()
-	}
-	if install() != nil {
-		// The list of packages may be missing, as in an image.
-		if err := errors.Join(exec.CommandContext(ctx, apt, "update").Run(), install()); err != nil {
-			return "", fmt.Errorf("%w: %w", ErrNoWrk, err)
-		}
-	}
-	return exec.LookPath("wrk")
+	return path, nil
 }
 
 // Wrk says how to run wrk.

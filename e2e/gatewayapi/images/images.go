@@ -43,7 +43,7 @@ func Programs(withEnvoy bool) []lab.Program {
 
 // Download brings what the machine lacks, before [lab.Main]: inside, the lab reaches nobody.
 func Download(ctx context.Context, withEnvoy bool) error {
-	err := netns.Iptables(ctx)
+	err := netns.RequireIptables()
 	if withEnvoy {
 		_, missing := envoy.Binary(ctx)
 		err = errors.Join(err, missing)

@@ -21,12 +21,13 @@ const sum = "981b1de6139b4f8f787a909c308028732f9713ae5284353d2a5aa404d1094775"
 
 const name = "zipkin-server-" + Version + "-slim.jar"
 
-// Jar returns the path of the server's jar, and fetches it (84 MB) with Maven if it is not in the cache yet. Where there is no Maven or
-// no Java, Debian's packages of them are installed, which needs root and apt-get. On a machine that has none of it all this takes
-// about a minute.
+// Jar returns the path of the Zipkin server's jar. The first call downloads it
+// (84 MB) with Maven into the user's cache directory.
 func Jar(ctx context.Context) (string, error) {
-	if err := install(ctx); err != nil {
-		return "", err
+	for _, program := range []string{"mvn", "java"} {
+		if _, err := exec.LookPath(program); err != nil {
+			return "", fmt.Errorf("a Zipkin server requires Java 17 and Maven; run make install-deps: %w", err)
+		}
 	}
 	cache, err := os.UserCacheDir()
 	if err != nil {
@@ -71,32 +72,4 @@ func check(path string) error {
 		return fmt.Errorf("%s has SHA-256 %s, want %s: it is not the jar that was pinned", name, got, sum)
 	}
 	return nil
-}
-
-// install sees that there are Maven and Java. Debian's package of the one needs the other.
-func install(ctx context.Context) error {
-	_, noMaven := exec.LookPath("mvn")
-	_, noJava := exec.LookPath("java")
-	if noMaven == nil && noJava == nil {
-		return nil
-	}
-	apt, err := exec.LookPath("apt-get")
-	if err != nil || os.Geteuid() != 0 {
-		return errors.New("a Zipkin server needs Java 17 and Maven (mvn); install them")
-	}
-	get := func() error {
-		out, err := exec.CommandContext(ctx, apt, "install", "-y", "--no-install-recommends", "maven", "default-jre-headless").CombinedOutput()
-		if err != nil {
-			return fmt.Errorf("apt-get install maven: %w\n%s", err, out)
-		}
-		return nil
-	}
-	if get() == nil {
-		return nil
-	}
-	// The list of packages may be missing, as in an image.
-	if out, err := exec.CommandContext(ctx, apt, "update").CombinedOutput(); err != nil {
-		return fmt.Errorf("apt-get update: %w\n%s", err, out)
-	}
-	return get()
 }

@@ -92,7 +92,7 @@ func TestOutbound(t *testing.T) {
 		}
 		t.Skip("making network namespaces needs root")
 	}
-	if err := netns.Iptables(t.Context()); err != nil {
+	if err := netns.RequireIptables(); err != nil {
 		t.Fatal(err)
 	}
 	pod, err := netns.New()

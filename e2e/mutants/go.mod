@@ -1,3 +1,0 @@
-module github.com/gowaypoint/gowaypoint/e2e/mutants
-
-go 1.26.0
