@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
@@ -34,10 +35,10 @@ func TestRouteOfAnUpgradeIsPickedByTheNormalisedPath(t *testing.T) {
 	m.helloPods()
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	conn, err := m.client("sleep").tunnel(httpVIP)
-	must(t, err)
+	testutil.NoError(t, err)
 	fmt.Fprint(conn, "GET /ws/../hello HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-	must(t, err)
+	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
 	if resp.StatusCode != http.StatusForbidden {
 		t.Errorf("%d: the route of /ws allowed an upgrade of /hello", resp.StatusCode)
@@ -48,7 +49,7 @@ func TestRouteOfAnUpgradeIsPickedByTheNormalisedPath(t *testing.T) {
 func (c *client) h2Inside(t *testing.T, authority string) *h2.Conn {
 	t.Helper()
 	raw, err := c.tunnel(authority)
-	must(t, err)
+	testutil.NoError(t, err)
 	conn := h2.NewClient(raw, h2.Options{})
 	go func() { _ = conn.Serve() }()
 	t.Cleanup(func() { conn.Close(nil) })
@@ -65,17 +66,17 @@ func TestHeadThatCannotBeSentOnIsAnswered(t *testing.T) {
 
 	t.Run("a path that HTTP/1.1 does not have", func(t *testing.T) {
 		s, err := c.h2Inside(t, httpVIP).Open()
-		must(t, err)
-		must(t, s.WriteHead(&message.Head{Method: "GET", Scheme: "http", Authority: "helloworld:5000", Path: "/hello\xff"}, true))
+		testutil.NoError(t, err)
+		testutil.NoError(t, s.WriteHead(&message.Head{Method: "GET", Scheme: "http", Authority: "helloworld:5000", Path: "/hello\xff"}, true))
 		wantAnswer(t, s)
 	})
 	t.Run("an upgrade to an HTTP/2 endpoint without extended CONNECT", func(t *testing.T) {
 		conn, err := c.tunnel(grpcVIP)
-		must(t, err)
+		testutil.NoError(t, err)
 		fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
 		_ = conn.SetReadDeadline(time.Now().Add(3 * time.Second))
 		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-		must(t, err)
+		testutil.NoError(t, err)
 		defer func() { _ = resp.Body.Close() }()
 		if resp.StatusCode < 400 {
 			t.Errorf("%d", resp.StatusCode)
@@ -93,7 +94,7 @@ func wantAnswer(t *testing.T, s *h2.Stream) {
 	if errors.As(err, &r) && r.Remote {
 		return
 	}
-	must(t, err)
+	testutil.NoError(t, err)
 	if h.Status < 400 {
 		t.Errorf("status %d", h.Status)
 	}
@@ -108,11 +109,11 @@ func TestEmptyLineDoesNotPickTheTCPChain(t *testing.T) {
 	m.endpoints("inbound-vip|7000|tcp|helloworld.default.svc.cluster.local", podV1+":7000")
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	conn, err := m.client("sleep").tunnel(autoVIP)
-	must(t, err)
+	testutil.NoError(t, err)
 	fmt.Fprint(conn, "\r\nPOST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n")
 	_ = conn.SetReadDeadline(time.Now().Add(3 * time.Second))
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-	must(t, err)
+	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
 	if resp.StatusCode != http.StatusForbidden || resp.Header.Get("Server") != "istio-envoy" {
 		t.Errorf("%d, %q: not the HTTP chain", resp.StatusCode, resp.Header.Get("Server"))
@@ -129,15 +130,15 @@ func TestSlowHead(t *testing.T) {
 	m.helloPods()
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	conn, err := m.client("sleep").tunnel(httpVIP)
-	must(t, err)
+	testutil.NoError(t, err)
 	r := bufio.NewReader(conn)
 	for range 2 {
 		fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\n\r\n")
 		resp, err := http.ReadResponse(r, nil)
-		must(t, err)
+		testutil.NoError(t, err)
 		_, err = io.Copy(io.Discard, resp.Body)
 		_ = resp.Body.Close()
-		must(t, err)
+		testutil.NoError(t, err)
 		time.Sleep(timeout + timeout/5)
 	}
 	fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\nX: ")
@@ -158,7 +159,7 @@ func TestSlowHead(t *testing.T) {
 	for {
 		select {
 		case a := <-ended:
-			must(t, a.err)
+			testutil.NoError(t, a.err)
 			if a.resp.StatusCode != http.StatusRequestTimeout || !a.resp.Close {
 				t.Errorf("%d, close %v, want 408 and the connection's end", a.resp.StatusCode, a.resp.Close)
 			}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
@@ -89,7 +90,7 @@ func TestConnectionsMoveOn(t *testing.T) {
 				n.replicas = append(n.replicas, m)
 			}
 			long, err := n.http().Get("http://helloworld:5000/hello/long")
-			must(t, err)
+			testutil.NoError(t, err)
 
 			requests, rotations := int64(1000), 20
 			if testing.Short() {
@@ -151,13 +152,13 @@ func TestConnectionLifeFromXDS(t *testing.T) {
 					if !f.GetTypedConfig().MessageIs(&h) {
 						continue
 					}
-					must(t, f.GetTypedConfig().UnmarshalTo(&h))
+					testutil.NoError(t, f.GetTypedConfig().UnmarshalTo(&h))
 					if h.CommonHttpProtocolOptions == nil {
 						h.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{}
 					}
 					edit(h.CommonHttpProtocolOptions)
 					a, err := anypb.New(&h)
-					must(t, err)
+					testutil.NoError(t, err)
 					f.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: a}
 				}
 			}
@@ -185,7 +186,7 @@ func TestConnectionLifeFromXDS(t *testing.T) {
 		c := cl.http(httpVIP)
 		for k := range 3 {
 			closed, err := get(c)
-			must(t, err)
+			testutil.NoError(t, err)
 			if closed != (k == 2) {
 				t.Errorf("tunnel %d, request %d of 3: Connection: close is %t", i, k+1, closed)
 			}
@@ -195,7 +196,7 @@ func TestConnectionLifeFromXDS(t *testing.T) {
 		t.Fatal("the connection has ended before its fifth tunnel")
 	}
 	do(t, cl.http(httpVIP), "GET", "http://helloworld:5000/hello", "")
-	eventually(t, "GOAWAY after the fifth tunnel", func() error {
+	testutil.Eventually(t, "GOAWAY after the fifth tunnel", func() error {
 		if cl.conn.CanOpen() {
 			return errNotYet
 		}
@@ -209,7 +210,7 @@ func TestConnectionLifeFromXDS(t *testing.T) {
 	})
 	m.editListener("connect_terminate", aged)
 	m.editMain(aged)
-	eventually(t, "GOAWAY and Connection: close by age", func() error { // when the new limits have come
+	testutil.Eventually(t, "GOAWAY and Connection: close by age", func() error { // when the new limits have come
 		cl := m.client("sleep")
 		c := cl.http(httpVIP)
 		if _, err := get(c); err != nil { // the connection may be too old for its first tunnel already

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 )
 
@@ -105,7 +106,7 @@ func perRequest(t *testing.T, c *client, authority string, tunnels int) float64 
 	var conns []net.Conn
 	for range tunnels {
 		conn, err := c.tunnel(authority)
-		must(t, err)
+		testutil.NoError(t, err)
 		conns = append(conns, conn)
 	}
 	all := func(n int) {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -48,7 +49,7 @@ func TestKeptTunnelsAreAskedAbout(t *testing.T) {
 				m.hbonePod(podV1, httpApp(hello("v1")))
 				m.endpoints(httpCluster, podV1+":5000")
 				l, err := net.Listen("tcp", "127.0.0.1:0")
-				must(t, err)
+				testutil.NoError(t, err)
 				a, server := &authorizer{}, grpc.NewServer()
 				a.denies.Store(denies)
 				authv3.RegisterAuthorizationServer(server, a)
@@ -78,7 +79,7 @@ func TestKeptTunnelsAreAskedAbout(t *testing.T) {
 				packed, err := anypb.New(&networkauthzv3.ExtAuthz{StatPrefix: "x", TransportApiVersion: corev3.ApiVersion_V3, GrpcService: &corev3.GrpcService{
 					Timeout:         durationpb.New(time.Minute),
 					TargetSpecifier: &corev3.GrpcService_EnvoyGrpc_{EnvoyGrpc: &corev3.GrpcService_EnvoyGrpc{ClusterName: "authorizer"}}}})
-				must(t, err)
+				testutil.NoError(t, err)
 				m.push(t, func() {
 					m.editListener(listener, func(l *listenerv3.Listener) {
 						for _, c := range l.GetFilterChains() {

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
@@ -26,14 +27,14 @@ func TestEndpointsProxySaysWhoIsThere(t *testing.T) {
 		var l listenerv3.Listener
 		err := m.ads.res[xdsclient.TypeListener]["connect_originate"].UnmarshalTo(&l)
 		m.ads.mu.Unlock()
-		must(t, err)
+		testutil.NoError(t, err)
 		filters := l.GetFilterChains()[0].GetFilters()
 		last := filters[len(filters)-1]
 		var tcp tcpv3.TcpProxy
-		must(t, last.GetTypedConfig().UnmarshalTo(&tcp))
+		testutil.NoError(t, last.GetTypedConfig().UnmarshalTo(&tcp))
 		tcp.TunnelingConfig.PropagateResponseHeaders = asked
 		a, err := anypb.New(&tcp)
-		must(t, err)
+		testutil.NoError(t, err)
 		last.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: a}
 		m.ads.set("connect_originate", &l)
 		m.hbonePod(podV1, httpApp(hello("v1")))
@@ -47,7 +48,7 @@ func TestEndpointsProxySaysWhoIsThere(t *testing.T) {
 			}
 		}
 		var b bytes.Buffer
-		eventually(t, "four requests that are counted, which is after their answers", func() error {
+		testutil.Eventually(t, "four requests that are counted, which is after their answers", func() error {
 			b.Reset()
 			if err := m.server.Registry().WriteProxy(&b); err != nil || strings.Contains(b.String(), `mutual_tls"} 4`+"\n") {
 				return err

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -24,7 +25,7 @@ import (
 func httpFilter(t *testing.T, name string, config proto.Message) *hcmv3.HttpFilter {
 	t.Helper()
 	a, err := anypb.New(config)
-	must(t, err)
+	testutil.NoError(t, err)
 	return &hcmv3.HttpFilter{Name: name, ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: a}}
 }
 
@@ -32,7 +33,7 @@ func httpFilter(t *testing.T, name string, config proto.Message) *hcmv3.HttpFilt
 func (m *mesh) metric(prefix string) string {
 	m.t.Helper()
 	var b strings.Builder
-	must(m.t, m.server.Registry().WriteProxy(&b))
+	testutil.NoError(m.t, m.server.Registry().WriteProxy(&b))
 	for line := range strings.Lines(b.String()) {
 		if strings.HasPrefix(line, prefix) {
 			return strings.TrimSpace(line)
@@ -70,7 +71,7 @@ func TestMistakesAreTold(t *testing.T) {
 	if line := m.metric(`waypoint_config_behind_seconds{part="Listener main_internal, filter chain ` + httpChain + `",serves="nobody"}`); line == "" {
 		t.Error("no metric tells")
 	}
-	eventually(t, "the log names it once", func() error {
+	testutil.Eventually(t, "the log names it once", func() error {
 		if n := strings.Count(log.String(), "the affected requests fail closed"); n != 1 {
 			return fmt.Errorf("%d times:\n%s", n, log.String())
 		}
@@ -101,13 +102,13 @@ func TestMistakesAreTold(t *testing.T) {
 	m.editMain(editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		h.GetRouteConfig().VirtualHosts[0].Routes[0].Match = &routev3.RouteMatch{PathSpecifier: &routev3.RouteMatch_Path{Path: "/moved"}}
 	}))
-	eventually(t, "the mistake is taken back", func() error {
+	testutil.Eventually(t, "the mistake is taken back", func() error {
 		if line := m.metric(`waypoint_config_behind{serves="last_good"}`); !strings.HasSuffix(line, " 0") {
 			return fmt.Errorf("%q", line)
 		}
 		return nil
 	})
-	eventually(t, "the new routes are in force", func() error {
+	testutil.Eventually(t, "the new routes are in force", func() error {
 		if s, _ := do(t, client, "GET", "http://helloworld:5000/moved", ""); s != 200 {
 			return fmt.Errorf("%d", s)
 		}
@@ -150,12 +151,12 @@ func TestPushWaitsForConfigurationOfFilters(t *testing.T) {
 		return nil
 	}
 	m.ads.set("comes", &corev3.TypedExtensionConfig{Name: "comes", TypedConfig: httpFilter(t, "comes", &httprbacv3.RBAC{}).GetTypedConfig()})
-	eventually(t, "the extension config", warm)
+	testutil.Eventually(t, "the extension config", warm)
 	if s := get(); s != 200 {
 		t.Errorf("%d after it has come", s)
 	}
 	m.push(t, func() { m.editMain(discovered("does not come")) })
-	eventually(t, "the timeout", warm)
+	testutil.Eventually(t, "the timeout", warm)
 	if s := get(); s != 500 {
 		t.Errorf("%d without a filter that could deny", s)
 	}

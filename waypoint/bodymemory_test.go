@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/descriptorpb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 
@@ -61,7 +62,7 @@ func bodyHolders(t *testing.T) []bodyHolder {
 			"name": "a.proto", "package": "hello", "syntax": "proto3", "messageType": [{"name": "Item"}],
 			"service": [{"name": "Shop", "method": [{"name": "Put", "inputType": ".hello.Item", "outputType": ".hello.Item",
 				"clientStreaming": %[1]t, "serverStreaming": %[1]t}]}]}]}`, streaming)))
-		must(t, err)
+		testutil.NoError(t, err)
 		return func(m *mesh) {
 			m.prependFilter("transcoder", &transcoderv3.GrpcJsonTranscoder{
 				AutoMapping: true, Services: []string{"hello.Shop"},
@@ -163,7 +164,7 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 			var conns []net.Conn
 			for range clients {
 				conn, err := client.tunnel(httpVIP)
-				must(t, err)
+				testutil.NoError(t, err)
 				conns = append(conns, conn)
 			}
 			for _, conn := range conns {
@@ -192,7 +193,7 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 				})
 			}
 			var peak int64
-			eventually(t, "the peers to stall", func() error {
+			testutil.Eventually(t, "the peers to stall", func() error {
 				done := sent.Load() == clients && m.server.BufferBudget().Queued() == 0
 				if peak = max(peak, liveHeapAndStacks()-before); !done || !holder.optional && failed.Load() < clients/2 {
 					return fmt.Errorf("%d bodies were sent and %d failed", sent.Load(), failed.Load())
@@ -209,7 +210,7 @@ func TestFiltersStayWithinTheMemoryBudget(t *testing.T) {
 			}
 			client.conn.Close(nil)
 			running.Wait()
-			eventually(t, "the release of memory and goroutines", func() error {
+			testutil.Eventually(t, "the release of memory and goroutines", func() error {
 				const luaStates = 2 << 20 // They stay for the next request.
 				held, heap := m.server.BufferBudget().Held(), liveHeapAndStacks()-before
 				if held > 0 && !strings.HasPrefix(holder.name, "Lua") || held > luaStates || heap > budget/2 {

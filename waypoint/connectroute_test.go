@@ -11,6 +11,7 @@ import (
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 )
@@ -32,10 +33,10 @@ func TestRouteOfAConnectSeesTheCertificate(t *testing.T) {
 		filters := l.GetFilterChains()[0].GetFilters()
 		config := filters[len(filters)-1].GetTypedConfig()
 		var h hcmv3.HttpConnectionManager
-		must(t, config.UnmarshalTo(&h))
+		testutil.NoError(t, config.UnmarshalTo(&h))
 		host := h.GetRouteConfig().GetVirtualHosts()[0]
 		host.Routes = slices.Insert(host.GetRoutes(), 0, answer(false, 401), answer(true, 403))
-		must(t, config.MarshalFrom(&h))
+		testutil.NoError(t, config.MarshalFrom(&h))
 	})
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	_, err := m.client("sleep").tunnel(httpVIP)

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 )
@@ -54,7 +55,7 @@ func TestDrain(t *testing.T) {
 
 	began := time.Now()
 	m.stop()
-	eventually(t, "GOAWAY", func() error {
+	testutil.Eventually(t, "GOAWAY", func() error {
 		if cl.conn.CanOpen() {
 			return errNotYet
 		}
@@ -94,7 +95,7 @@ func TestPortOpensWithItsCertificate(t *testing.T) {
 	m := sampleMesh(t, withoutPolicy)
 	m.helloPods()
 	m.beforeCertificate = func() {
-		eventually(t, "the configuration is in force", func() error {
+		testutil.Eventually(t, "the configuration is in force", func() error {
 			if m.metric("waypoint_config_age_seconds") == "" {
 				return errNotYet
 			}
@@ -127,7 +128,7 @@ func TestControlPlaneAway(t *testing.T) {
 	}
 	m.editMain(withoutPolicy)
 	m.ads.restart()
-	eventually(t, "the change that came with its return", func() error {
+	testutil.Eventually(t, "the change that came with its return", func() error {
 		if s, _ := do(t, c, "POST", "http://helloworld:5000/hello", ""); s != 200 {
 			return fmt.Errorf("POST: %d", s)
 		}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
@@ -31,7 +32,7 @@ func TestBadAnswerToAnUploadThatNobodyReads(t *testing.T) {
 	m.endpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	conn, err := m.client("sleep").tunnel(httpVIP)
-	must(t, err)
+	testutil.NoError(t, err)
 	fmt.Fprint(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 1000000000\r\n\r\n")
 	go func() {
 		block := make([]byte, 32<<10)
@@ -65,18 +66,18 @@ func TestDurationOfAnEarlyAnswer(t *testing.T) {
 	m.endpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	conn, err := m.client("sleep").tunnel(httpVIP)
-	must(t, err)
+	testutil.NoError(t, err)
 	fmt.Fprint(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nContent-Length: 100\r\n\r\nhalf")
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-	must(t, err)
+	testutil.NoError(t, err)
 	if _, err = io.Copy(io.Discard, resp.Body); err != nil || resp.StatusCode != http.StatusOK {
 		t.Fatal(resp.Status, err)
 	}
 	_ = resp.Body.Close() // read to its end
 	const name = "istio_request_duration_milliseconds_sum{"
-	eventually(t, "the request's metrics", func() error {
+	testutil.Eventually(t, "the request's metrics", func() error {
 		var b strings.Builder
-		must(t, m.server.Registry().WriteProxy(&b))
+		testutil.NoError(t, m.server.Registry().WriteProxy(&b))
 		_, rest, found := strings.Cut(b.String(), name)
 		if !found {
 			return fmt.Errorf("no %s", name)
@@ -112,7 +113,7 @@ func TestAnswerOfAnEndpointThatCloses(t *testing.T) {
 			cl.conn.Close(nil)
 		}
 	}
-	eventually(t, "nothing is left of it all", m.atRest)
+	testutil.Eventually(t, "nothing is left of it all", m.atRest)
 }
 
 // A client whose upload is denied gets to read why, also one that sends everything before it looks for an answer, over a connection that
@@ -133,7 +134,7 @@ func TestAnswerToADeniedUpload(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var conn net.Conn
-			eventually(t, "what the client has sent before leaves room for more", func() (err error) {
+			testutil.Eventually(t, "what the client has sent before leaves room for more", func() (err error) {
 				conn, err = c.tunnel(httpVIP)
 				return err
 			})

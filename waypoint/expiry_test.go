@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 )
 
@@ -20,13 +21,13 @@ func TestEndOfTheCertificate(t *testing.T) {
 	replace := func(life time.Duration) time.Time {
 		t.Helper()
 		cert, key := m.issue("spiffe://cluster.local/ns/default/sa/waypoint", life)
-		must(t, m.server.Secrets().SetWorkload(cert, key))
+		testutil.NoError(t, m.server.Secrets().SetWorkload(cert, key))
 		return time.Now().Add(life)
 	}
 	end := replace(10 * time.Second) // and dated back by a minute
-	must(t, m.server.Ready())
+	testutil.NoError(t, m.server.Ready())
 	var ready time.Time // it still was, then or later
-	eventually(t, "not ready", func() error {
+	testutil.Eventually(t, "not ready", func() error {
 		if now := time.Now(); m.server.Ready() == nil {
 			ready = now
 			return errNotYet
@@ -46,5 +47,5 @@ func TestEndOfTheCertificate(t *testing.T) {
 		t.Error("no metric tells when the certificate ends")
 	}
 	replace(time.Hour)
-	eventually(t, "ready again", func() error { return errors.Join(m.server.Ready()) })
+	testutil.Eventually(t, "ready again", func() error { return errors.Join(m.server.Ready()) })
 }

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -46,7 +47,7 @@ func startWithExtension(t *testing.T, e extend.Extension, config string) (*mesh,
 
 func eventuallyStatus(t *testing.T, request func() int, want int) {
 	t.Helper()
-	eventually(t, http.StatusText(want), func() error {
+	testutil.Eventually(t, http.StatusText(want), func() error {
 		if request() != want {
 			return errNotYet
 		}
@@ -170,7 +171,7 @@ func moduleFile(name string) *corev3.AsyncDataSource {
 func stalledModules(t *testing.T) (url string, requested, release chan struct{}) {
 	t.Helper()
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
-	must(t, err)
+	testutil.NoError(t, err)
 	requested, release = make(chan struct{}, 10), make(chan struct{})
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/stalled" {
@@ -219,11 +220,11 @@ func TestPluginOfAnotherServiceNeverRuns(t *testing.T) {
 	m.push(t, func() { m.editMain(setPlugin(httpCluster, "guard", "/stalled")) })
 	<-requested
 	req, err := http.NewRequest(http.MethodGet, "http://"+httpVIP+"/hello/world", nil)
-	must(t, err)
+	testutil.NoError(t, err)
 	req.Header.Set("X-Do", "greet response greeting")
 	resp, err := m.client("sleep").http(httpVIP).Do(req)
-	must(t, err)
-	must(t, resp.Body.Close())
+	testutil.NoError(t, err)
+	testutil.NoError(t, resp.Body.Close())
 	if got := resp.Header.Get("X-Greeting"); resp.StatusCode != http.StatusOK || got != "guard" {
 		t.Errorf("got status %d from plugin %q, want 200 from guard", resp.StatusCode, got)
 	}
@@ -260,7 +261,7 @@ func TestPluginPropertiesAndCallWithEmptyAuthority(t *testing.T) {
 	if status, _ := do(t, m.client("sleep").http(httpVIP), http.MethodGet, "http://helloworld/hello", ""); status != 200 {
 		t.Errorf("got status %d, want 200", status)
 	}
-	eventually(t, "the plugin's call", func() error {
+	testutil.Eventually(t, "the plugin's call", func() error {
 		if !called.Load() {
 			return errNotYet
 		}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 
@@ -59,7 +60,7 @@ func (m *mesh) addProcessor(fields string, responses ...string) {
 		p.responses = append(p.responses, filtertest.Parse(m.t, &procv3.ProcessingResponse{}, r))
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(m.t, err)
+	testutil.NoError(m.t, err)
 	// A fixed window makes the proxy's writes block when the processor stops reading.
 	server := grpc.NewServer(grpc.StaticStreamWindowSize(64 << 10))
 	procv3.RegisterExternalProcessorServer(server, p)
@@ -140,13 +141,13 @@ func TestExternalProcessor(t *testing.T) {
 			m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 			client := m.client("sleep").http(httpVIP)
 			resp, err := client.Post("http://helloworld/hello", "text/plain", bytes.NewReader(make([]byte, 900_000)))
-			must(t, err)
+			testutil.NoError(t, err)
 			body, _ := io.ReadAll(resp.Body)
-			must(t, resp.Body.Close())
+			testutil.NoError(t, resp.Body.Close())
 			if got := strings.TrimSpace(fmt.Sprint(resp.StatusCode, " ", string(body))); got != c.want {
 				t.Errorf("got %q, want %q", got, c.want)
 			}
-			eventually(t, "the end of the conversation", func() error { return noGoroutinesIn("filters/extproc.") })
+			testutil.Eventually(t, "the end of the conversation", func() error { return noGoroutinesIn("filters/extproc.") })
 		})
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
@@ -52,7 +53,7 @@ func TestWhyItFailed(t *testing.T) {
 			if quiet {
 				time.Sleep(100 * time.Millisecond)
 			} else {
-				eventually(t, "the line", func() error {
+				testutil.Eventually(t, "the line", func() error {
 					if !strings.Contains(log.String(), line) {
 						return fmt.Errorf("no %s in\n%s", line, log.String())
 					}
@@ -63,7 +64,7 @@ func TestWhyItFailed(t *testing.T) {
 				t.Errorf("the log has\n%s", log.String())
 			}
 			var b bytes.Buffer
-			must(t, m.server.Registry().WriteProxy(&b))
+			testutil.NoError(t, m.server.Registry().WriteProxy(&b))
 			for _, want := range []string{`waypoint_failures_total{cause="no_endpoints"} 1`, `waypoint_failures_total{cause="no_route"} 0`} {
 				if !strings.Contains(b.String(), want+"\n") {
 					t.Errorf("no %s", want)

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
@@ -55,7 +56,7 @@ func editHTTP(edit func(*hcmv3.HttpConnectionManager)) func(*listenerv3.Listener
 
 func (m *mesh) nacked(t *testing.T, words ...string) {
 	t.Helper()
-	eventually(t, "a NACK with "+strings.Join(words, ", "), func() error {
+	testutil.Eventually(t, "a NACK with "+strings.Join(words, ", "), func() error {
 		m.ads.mu.Lock()
 		defer m.ads.mu.Unlock()
 		for _, n := range m.ads.nacks {
@@ -73,7 +74,7 @@ func (m *mesh) nacked(t *testing.T, words ...string) {
 
 func (m *mesh) nextProgram(t *testing.T, before uint64) {
 	t.Helper()
-	eventually(t, "another program", func() error {
+	testutil.Eventually(t, "another program", func() error {
 		if m.server.Program().Version == before {
 			return errNotYet
 		}
@@ -86,7 +87,7 @@ func TestBadConfiguration(t *testing.T) {
 	healthy := func(t *testing.T, m *mesh) {
 		t.Helper()
 		conn, err := m.client("sleep").tunnel(tcpVIP)
-		must(t, err)
+		testutil.NoError(t, err)
 		defer func() { _ = conn.Close() }()
 		if line, err := bufio.NewReader(conn).ReadString('\n'); line != "220 who are you?\n" {
 			t.Errorf("the TCP service: %q %v", line, err)
@@ -106,7 +107,7 @@ func TestBadConfiguration(t *testing.T) {
 	t.Run("unknown filter", func(t *testing.T) {
 		m := start(t, editHTTP(func(h *hcmv3.HttpConnectionManager) {
 			processor, err := anypb.New(&extprocv3.ExternalProcessor{})
-			must(t, err)
+			testutil.NoError(t, err)
 			h.HttpFilters = append([]*hcmv3.HttpFilter{{Name: "my.processor", ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: processor}}}, h.HttpFilters...)
 		}))
 		if s, body := get(t, m); s != 500 || !strings.Contains(body, "does not support the configuration") {
@@ -180,9 +181,9 @@ func TestMalformedRequests(t *testing.T) {
 		"too large":           {"GET /hello HTTP/1.1\r\nHost: a\r\nX: " + strings.Repeat("a", 70<<10) + "\r\n\r\n", 431},
 	} {
 		conn, err := c.tunnel(httpVIP)
-		must(t, err)
+		testutil.NoError(t, err)
 		_, err = io.WriteString(conn, tc.raw)
-		must(t, err)
+		testutil.NoError(t, err)
 		resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
@@ -206,14 +207,14 @@ func TestMalformedBody(t *testing.T) {
 	m.endpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	conn, err := m.client("sleep").tunnel(httpVIP)
-	must(t, err)
+	testutil.NoError(t, err)
 	_, err = io.WriteString(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n")
-	must(t, err)
+	testutil.NoError(t, err)
 	time.Sleep(50 * time.Millisecond) // on its way
 	_, err = io.WriteString(conn, "zz\r\n")
-	must(t, err)
+	testutil.NoError(t, err)
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-	must(t, err)
+	testutil.NoError(t, err)
 	_ = resp.Body.Close()
 	if resp.StatusCode != http.StatusBadRequest {
 		t.Errorf("%d", resp.StatusCode)
@@ -227,11 +228,11 @@ func TestBodyThatEndsTooSoon(t *testing.T) {
 	m.endpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	conn, err := m.client("sleep").tunnel(httpVIP)
-	must(t, err)
+	testutil.NoError(t, err)
 	_, err = io.WriteString(conn, "POST /hello HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n")
-	must(t, err)
+	testutil.NoError(t, err)
 	time.Sleep(50 * time.Millisecond) // on its way
-	must(t, conn.(interface{ CloseWrite() error }).CloseWrite())
+	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
 	if b, _ := io.ReadAll(conn); len(b) > 0 {
 		t.Errorf("it gets %q", b)
 	}
@@ -266,7 +267,7 @@ func TestBackendFaults(t *testing.T) {
 	// One of two endpoints is dead: nobody notices.
 	m.hbonePod(podV2, httpApp(hello("v2")))
 	m.endpoints(httpCluster, "10.244.0.99:5000", podV2+":5000")
-	eventually(t, "both endpoints are known", func() error {
+	testutil.Eventually(t, "both endpoints are known", func() error {
 		if n := len(m.server.Clusters().Get(httpCluster).Hosts()); n != 2 {
 			return fmt.Errorf("%d are", n)
 		}
@@ -316,10 +317,10 @@ func TestRouteTimeout(t *testing.T) {
 	m.endpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	req, err := http.NewRequest(http.MethodGet, "http://helloworld:5000/hello", nil)
-	must(t, err)
+	testutil.NoError(t, err)
 	req.Header.Set("X-Envoy-Upstream-Rq-Timeout-Ms", "20000")
 	resp, err := m.client("sleep").http(httpVIP).Do(req)
-	must(t, err)
+	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
 	if b, _ := io.ReadAll(resp.Body); resp.StatusCode != http.StatusGatewayTimeout || string(b) != "upstream request timeout" {
 		t.Errorf("%d %q", resp.StatusCode, b)
@@ -338,7 +339,7 @@ func TestClientLeaves(t *testing.T) {
 	m.endpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	conn, err := m.client("sleep").tunnel(httpVIP)
-	must(t, err)
+	testutil.NoError(t, err)
 	fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\n\r\n")
 	<-began
 	conn.(interface{ Reset(message.ResetCode) }).Reset(message.Cancel)

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
@@ -196,7 +197,7 @@ func TestOthersGivingUpHarmsNobody(t *testing.T) {
 	for _, c := range clients {
 		c.conn.Close(nil)
 	}
-	eventually(t, "nothing is left of it all", m.atRest)
+	testutil.Eventually(t, "nothing is left of it all", m.atRest)
 }
 
 // atRest tells whether no counter of what is under way has kept anything.

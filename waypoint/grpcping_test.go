@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	"google.golang.org/grpc"
@@ -55,15 +56,15 @@ func checkSlowWatch(t *testing.T, serve func(net.Conn)) {
 		conn, err := grpc.NewClient("passthrough:///helloworld", grpc.WithTransportCredentials(insecure.NewCredentials()),
 			grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return c.tunnel(grpcVIP) }),
 			grpc.WithInitialWindowSize(1<<20)) // The default of grpc-java.
-		must(t, err)
+		testutil.NoError(t, err)
 		t.Cleanup(func() { _ = conn.Close() })
 		s, err := conn.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, "/hello/Watch")
-		must(t, err)
-		must(t, s.SendMsg(wrapperspb.Int64(n)))
+		testutil.NoError(t, err)
+		testutil.NoError(t, s.SendMsg(wrapperspb.Int64(n)))
 		return s
 	}
 	idle := watch("other", 1)
-	must(t, idle.RecvMsg(&wrapperspb.BytesValue{}))
+	testutil.NoError(t, idle.RecvMsg(&wrapperspb.BytesValue{}))
 	slow := watch("sleep", messages)
 	for i := range messages {
 		if i >= messages-readSlowly {

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/net/http2"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -28,21 +29,21 @@ func TestHTTP2OptionsAreAdvertised(t *testing.T) {
 	m.endpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	tunnel, err := m.client("sleep").tunnel(httpVIP)
-	must(t, err)
+	testutil.NoError(t, err)
 	_, err = io.WriteString(tunnel, http2.ClientPreface)
-	must(t, err)
+	testutil.NoError(t, err)
 	framer := http2.NewFramer(tunnel, tunnel)
-	must(t, framer.WriteSettings())
-	must(t, framer.WritePing(false, [8]byte{}))
+	testutil.NoError(t, framer.WriteSettings())
+	testutil.NoError(t, framer.WritePing(false, [8]byte{}))
 
 	got := map[http2.SettingID]uint32{}
 	window := uint32(65535) // The initial connection window of HTTP/2.
 	for done := false; !done; {
 		frame, err := framer.ReadFrame()
-		must(t, err)
+		testutil.NoError(t, err)
 		switch f := frame.(type) {
 		case *http2.SettingsFrame:
-			must(t, f.ForeachSetting(func(s http2.Setting) error { got[s.ID] = s.Val; return nil }))
+			testutil.NoError(t, f.ForeachSetting(func(s http2.Setting) error { got[s.ID] = s.Val; return nil }))
 		case *http2.WindowUpdateFrame:
 			window += f.Increment
 		case *http2.PingFrame:

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
@@ -39,7 +40,7 @@ func denyName(t *testing.T, name string) func(*listenerv3.Listener) {
 			RequestedServerName: &matcherv3.StringMatcher{MatchPattern: &matcherv3.StringMatcher_Exact{Exact: name}}}}},
 		Principals: []*rbacv3.Principal{{Identifier: &rbacv3.Principal_Any{Any: true}}},
 	}}}})
-	must(t, err)
+	testutil.NoError(t, err)
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {
 			if strings.Contains(c.GetName(), "|tcp|") {
@@ -115,7 +116,7 @@ func TestServerNameInsideATunnel(t *testing.T) {
 
 	// The session is open when a policy comes that concerns its name, and ends; another one would not.
 	m.editMain(denyName(t, "open.example"))
-	eventually(t, "the end of the session", func() error {
+	testutil.Eventually(t, "the end of the session", func() error {
 		if err := ask(conn, r, "x.example"); err == nil {
 			return errors.New("it goes on")
 		}
@@ -123,7 +124,7 @@ func TestServerNameInsideATunnel(t *testing.T) {
 	})
 	for name, passes := range map[string]bool{"open.example": false, "OPEN.example": false, "other.example": true} {
 		conn, err := c.tunnel(tcpVIP)
-		must(t, err)
+		testutil.NoError(t, err)
 		r := bufio.NewReader(conn)
 		if _, err := io.WriteString(conn, helloFor(name)); err != nil {
 			t.Fatal(err)
@@ -134,7 +135,7 @@ func TestServerNameInsideATunnel(t *testing.T) {
 		}
 		_ = conn.Close()
 	}
-	eventually(t, "the log", func() error {
+	testutil.Eventually(t, "the log", func() error {
 		b, err := os.ReadFile(log)
 		if got := string(b); err == nil && (strings.Count(got, "open.example\n") != 3 || strings.Count(got, "other.example\n") != 1) {
 			err = fmt.Errorf("%q", got)
@@ -158,7 +159,7 @@ func TestSilentClient(t *testing.T) {
 	for name, passes := range map[string]bool{"late.example": false, "other.example": true, "": true} {
 		var conn net.Conn
 		var r *bufio.Reader
-		eventually(t, "a greeting", func() error {
+		testutil.Eventually(t, "a greeting", func() error {
 			var line string
 			if conn, r, line = greeted(t, c, autoVIP); line != "220 who are you?\n" {
 				return fmt.Errorf("%q", line)
@@ -170,7 +171,7 @@ func TestSilentClient(t *testing.T) {
 			said = helloFor(name)
 		}
 		_, err := io.WriteString(conn, said)
-		must(t, err)
+		testutil.NoError(t, err)
 		if line, err := r.ReadString('\n'); passes != (err == nil) {
 			t.Errorf("a late hello for %q: %q %v", name, line, err)
 		}

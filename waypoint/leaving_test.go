@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
@@ -119,13 +120,13 @@ func (c *readAhead) Read(p []byte) (int, error) { return c.in.Read(p) }
 // leave sends bytes into a new tunnel, waits for the answer, if there is to be one, leaves, and returns what the waypoint says to that.
 func (m *mesh) leave(t *testing.T, to, bytes, answer string) error {
 	s, err := m.client("sleep").conn.Open()
-	must(t, err)
+	testutil.NoError(t, err)
 	tunnel, err := hbone.Connect(context.Background(), s, to, nil, false)
-	must(t, err)
+	testutil.NoError(t, err)
 	late := time.AfterFunc(20*time.Second, func() { tunnel.Reset(message.InternalError) })
 	defer late.Stop()
 	_, err = io.WriteString(tunnel, bytes)
-	must(t, err)
+	testutil.NoError(t, err)
 	var got strings.Builder
 	b := make([]byte, 1000)
 	for !strings.Contains(got.String(), answer) {

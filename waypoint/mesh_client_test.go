@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 )
@@ -38,7 +39,7 @@ func (m *mesh) connect(sa, addr string) *client {
 	cfg := m.tlsConfig("spiffe://cluster.local/ns/default/sa/"+sa, tls.NoClientCert)
 	cfg.InsecureSkipVerify = true
 	raw, err := tls.Dial("tcp", addr, cfg)
-	must(m.t, err)
+	testutil.NoError(m.t, err)
 	c := &client{m: m, conn: h2.NewClient(raw, h2.Options{})}
 	go func() { _ = c.conn.Serve() }()
 	m.t.Cleanup(func() { c.conn.Close(nil) })
@@ -80,11 +81,11 @@ func (c *client) http2(authority string) *http.Client {
 func do(t *testing.T, c *http.Client, method, url, body string) (int, string) {
 	t.Helper()
 	req, err := http.NewRequest(method, url, bytes.NewReader([]byte(body)))
-	must(t, err)
+	testutil.NoError(t, err)
 	resp, err := c.Do(req)
-	must(t, err)
+	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
 	b, err := io.ReadAll(resp.Body)
-	must(t, err)
+	testutil.NoError(t, err)
 	return resp.StatusCode, string(b)
 }

@@ -3,23 +3,15 @@ package waypoint_test
 import (
 	"bytes"
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
-	"crypto/x509/pkix"
 	"encoding/json"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
-	"math/big"
 	"net"
 	"net/http"
 	"net/netip"
-	"net/url"
 	"os"
 	"sync"
 	"sync/atomic"
@@ -27,6 +19,8 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
@@ -52,10 +46,7 @@ import (
 // loopback sockets.
 type mesh struct {
 	t       *testing.T
-	ca      *x509.Certificate
-	caKey   *ecdsa.PrivateKey
-	roots   *x509.CertPool
-	rootPEM []byte
+	ca      *testpki.Certificate
 	ads     *ads
 	server  *waypoint.Server
 	logger  *slog.Logger // nil: the test's
@@ -78,8 +69,7 @@ type mesh struct {
 }
 
 func newMesh(t *testing.T) *mesh {
-	m := &mesh{t: t, hosts: map[string]string{}, ended: make(chan error, 1)}
-	m.makeCA()
+	m := &mesh{t: t, ca: testpki.NewCA("test"), hosts: map[string]string{}, ended: make(chan error, 1)}
 	m.ads = newADS(t)
 	return m
 }
@@ -89,9 +79,9 @@ func (m *mesh) start(drain waypoint.Drain) {
 	m.t.Helper()
 	store := identity.NewStore(identity.StoreOptions{})
 	cert, key := m.issue("spiffe://cluster.local/ns/default/sa/waypoint", time.Hour)
-	certify := func() error { return errors.Join(store.SetWorkload(cert, key), store.SetAnchors(m.rootPEM)) }
+	certify := func() error { return errors.Join(store.SetWorkload(cert, key), store.SetAnchors(m.ca.PEM())) }
 	if m.beforeCertificate == nil {
-		must(m.t, certify())
+		testutil.NoError(m.t, certify())
 	}
 	level := slog.LevelWarn
 	if testing.Verbose() {
@@ -117,7 +107,7 @@ func (m *mesh) start(drain waypoint.Drain) {
 		Drain:  drain, DrainTime: m.drainTime, WindowBudget: m.windowBudget,
 		Logger: m.logger, LogReasons: m.reasons, QuietFailures: m.quiet, Life: m.life, Extensions: m.extensions,
 	})
-	must(m.t, err)
+	testutil.NoError(m.t, err)
 	m.server = s
 	ctx, stop := context.WithCancel(context.Background())
 	m.stop = stop
@@ -141,7 +131,7 @@ func (m *mesh) start(drain waypoint.Drain) {
 			m.t.Error("the server does not end")
 		}
 	})
-	eventually(m.t, "ready", func() error { return s.Ready() })
+	testutil.Eventually(m.t, "ready", func() error { return s.Ready() })
 }
 
 // DialContext leads a pod's address to its loopback socket.
@@ -160,7 +150,7 @@ func (m *mesh) DialContext(ctx context.Context, network, address string) (net.Co
 func (m *mesh) hbonePod(ip string, app func(net.Conn)) *pod {
 	m.t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(m.t, err)
+	testutil.NoError(m.t, err)
 	cfg := m.tlsConfig("spiffe://cluster.local/ns/default/sa/helloworld", tls.RequireAndVerifyClientCert)
 	p := &pod{}
 	a := &hbone.Acceptor{
@@ -205,7 +195,7 @@ func (m *mesh) route(virtual, real string) {
 func (m *mesh) plainPod(addr string, h http.Handler) {
 	m.t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(m.t, err)
+	testutil.NoError(m.t, err)
 	s := &http.Server{Handler: h}
 	go func() { _ = s.Serve(l) }()
 	m.t.Cleanup(func() { _ = s.Close() })
@@ -267,43 +257,18 @@ func (l *oneConn) Addr() net.Addr            { return &net.TCPAddr{} }
 
 // --- certificates
 
-func (m *mesh) makeCA() {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	must(m.t, err)
-	tmpl := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{Organization: []string{"test"}}, NotBefore: time.Now().Add(-time.Hour),
-		NotAfter: time.Now().Add(24 * time.Hour), IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign}
-	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, &key.PublicKey, key)
-	must(m.t, err)
-	m.ca, err = x509.ParseCertificate(der)
-	must(m.t, err)
-	m.caKey = key
-	m.roots = x509.NewCertPool()
-	m.roots.AddCert(m.ca)
-	m.rootPEM = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
-}
-
 func (m *mesh) issue(id string, life time.Duration) (certPEM, keyPEM []byte) {
-	m.t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	must(m.t, err)
-	u, err := url.Parse(id)
-	must(m.t, err)
-	serial, err := rand.Int(rand.Reader, big.NewInt(1<<62))
-	must(m.t, err)
-	tmpl := &x509.Certificate{SerialNumber: serial, NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(life), URIs: []*url.URL{u},
-		KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageKeyEncipherment, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}}
-	der, err := x509.CreateCertificate(rand.Reader, tmpl, m.ca, &key.PublicKey, m.caKey)
-	must(m.t, err)
-	keyDER, err := x509.MarshalPKCS8PrivateKey(key)
-	must(m.t, err)
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER})
+	template := testpki.WorkloadTemplate(id)
+	template.NotBefore, template.NotAfter = time.Now().Add(-time.Minute), time.Now().Add(life)
+	c := m.ca.Issue(template)
+	return c.PEM(), c.KeyPEM()
 }
 
 func (m *mesh) tlsConfig(id string, auth tls.ClientAuthType) *tls.Config {
 	c, k := m.issue(id, time.Hour)
 	pair, err := tls.X509KeyPair(c, k)
-	must(m.t, err)
-	return &tls.Config{Certificates: []tls.Certificate{pair}, ClientCAs: m.roots, ClientAuth: auth, NextProtos: []string{"h2"}, MinVersion: tls.VersionTLS13}
+	testutil.NoError(m.t, err)
+	return &tls.Config{Certificates: []tls.Certificate{pair}, ClientCAs: m.ca.Pool(), ClientAuth: auth, NextProtos: []string{"h2"}, MinVersion: tls.VersionTLS13}
 }
 
 // --- control plane
@@ -326,7 +291,7 @@ type ads struct {
 
 func newADS(t *testing.T) *ads {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	testutil.NoError(t, err)
 	a := &ads{t: t, addr: l.Addr().String(), res: map[string]map[string]*anypb.Any{}, changed: make(chan struct{}), acks: map[string]int{}}
 	a.serve(l)
 	t.Cleanup(func() { a.server.Stop() })
@@ -346,7 +311,7 @@ func (a *ads) stop() { a.server.Stop() }
 func (a *ads) restart() {
 	a.t.Helper()
 	l, err := net.Listen("tcp", a.addr)
-	must(a.t, err)
+	testutil.NoError(a.t, err)
 	a.serve(l)
 }
 
@@ -354,17 +319,17 @@ func (a *ads) restart() {
 func (a *ads) load(path string) {
 	a.t.Helper()
 	b, err := os.ReadFile(path)
-	must(a.t, err)
+	testutil.NoError(a.t, err)
 	var file struct {
 		TypeURL   string            `json:"type_url"`
 		Resources []json.RawMessage `json:"resources"`
 	}
-	must(a.t, json.Unmarshal(b, &file))
+	testutil.NoError(a.t, json.Unmarshal(b, &file))
 	for _, raw := range file.Resources {
 		var r anypb.Any
-		must(a.t, protojson.Unmarshal(raw, &r))
+		testutil.NoError(a.t, protojson.Unmarshal(raw, &r))
 		m, err := r.UnmarshalNew()
-		must(a.t, err)
+		testutil.NoError(a.t, err)
 		a.set(resourceName(m), m)
 	}
 }
@@ -375,7 +340,7 @@ func (m *mesh) endpoints(cluster string, pods ...string) {
 	cla := &endpointv3.ClusterLoadAssignment{ClusterName: cluster, Endpoints: []*endpointv3.LocalityLbEndpoints{{}}}
 	for _, p := range pods {
 		st, err := structpb.NewStruct(map[string]any{"local": p})
-		must(m.t, err)
+		testutil.NoError(m.t, err)
 		cla.Endpoints[0].LbEndpoints = append(cla.Endpoints[0].LbEndpoints, &endpointv3.LbEndpoint{
 			Metadata: &corev3.Metadata{FilterMetadata: map[string]*structpb.Struct{"envoy.filters.listener.original_dst": st}},
 			HostIdentifier: &endpointv3.LbEndpoint_Endpoint{Endpoint: &endpointv3.Endpoint{Address: &corev3.Address{
@@ -399,7 +364,7 @@ func resourceName(m proto.Message) string {
 // set puts a resource into force.
 func (a *ads) set(name string, m proto.Message) {
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(m)
-	must(a.t, err)
+	testutil.NoError(a.t, err)
 	a.setRaw(name, "type.googleapis.com/"+string(m.ProtoReflect().Descriptor().FullName()), b)
 }
 
@@ -490,7 +455,7 @@ func (a *ads) DeltaAggregatedResources(stream discoveryv3.AggregatedDiscoverySer
 					if _, ok := w.sent[name]; !ok && a.res[typ][name] == nil {
 						w.sent[name] = ""
 						empty, err := anypb.New(&endpointv3.ClusterLoadAssignment{ClusterName: name})
-						must(a.t, err)
+						testutil.NoError(a.t, err)
 						resp.Resources = append(resp.Resources, &discoveryv3.Resource{Name: name, Resource: empty})
 					}
 				}
@@ -550,24 +515,6 @@ func (a *ads) DeltaAggregatedResources(stream discoveryv3.AggregatedDiscoverySer
 }
 
 // --- odds and ends
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func eventually(t testing.TB, what string, f func() error) {
-	t.Helper()
-	var err error
-	for end := time.Now().Add(30 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		if err = f(); err == nil {
-			return
-		}
-	}
-	t.Fatalf("%s: %v", what, err)
-}
 
 type testWriter struct{ t *testing.T }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/extend"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 )
 
@@ -77,7 +78,7 @@ func TestMiddlewareMeetsAPush(t *testing.T) {
 			if passed := bytes.Load() - before; wraps && passed != 2*int64(len("tick")) { // what follows a 101 is no body
 				t.Errorf("%d bytes have passed the middleware since the push", passed)
 			}
-			eventually(t, "the calls of requests that have ended to return", func() error {
+			testutil.Eventually(t, "the calls of requests that have ended to return", func() error {
 				if n := inside.Load(); n != int64(len(allowed)) {
 					return fmt.Errorf("%d calls for %d requests", n, len(allowed))
 				}

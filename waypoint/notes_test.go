@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
@@ -25,7 +26,7 @@ func TestMistakesAreLogged(t *testing.T) {
 	m := sampleMesh(t, editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		h.AccessLog = []*accesslogv3.AccessLog{fileLog(t, path, "%NO_SUCH%\n")}
 		none, err := anypb.New(&authzv3.ExtAuthz{TransportApiVersion: corev3.ApiVersion_V3})
-		must(t, err)
+		testutil.NoError(t, err)
 		h.HttpFilters = slices.Insert(h.HttpFilters, 0, &hcmv3.HttpFilter{Name: "authz", ConfigType: &hcmv3.HttpFilter_TypedConfig{TypedConfig: none}})
 	}))
 	log := &safeBuffer{}
@@ -35,14 +36,14 @@ func TestMistakesAreLogged(t *testing.T) {
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	before := m.server.Report()
 	m.endpoints(httpCluster, podV2+":5000")
-	eventually(t, "the push is in force", func() error {
+	testutil.Eventually(t, "the push is in force", func() error {
 		if m.server.Report() == before {
 			return fmt.Errorf("it is not")
 		}
 		return nil
 	})
 	for _, want := range []string{"operator %NO_SUCH% prints nothing", "grpc_service or http_service is required"} {
-		eventually(t, "the log says it once", func() error {
+		testutil.Eventually(t, "the log says it once", func() error {
 			if n := strings.Count(log.String(), want); n != 1 {
 				return fmt.Errorf("%q is there %d times in\n%s", want, n, log.String())
 			}

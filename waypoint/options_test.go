@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
@@ -33,10 +34,10 @@ func (m *mesh) editCluster(name string, edit func(*upstreamv3.HttpProtocolOption
 	var c clusterv3.Cluster
 	err := m.ads.res[xdsclient.TypeCluster][name].UnmarshalTo(&c)
 	m.ads.mu.Unlock()
-	must(m.t, err)
+	testutil.NoError(m.t, err)
 	o, h1 := &upstreamv3.HttpProtocolOptions{}, &corev3.Http1ProtocolOptions{}
 	if a := c.GetTypedExtensionProtocolOptions()[key]; a != nil {
-		must(m.t, a.UnmarshalTo(o))
+		testutil.NoError(m.t, a.UnmarshalTo(o))
 	}
 	if o.CommonHttpProtocolOptions == nil {
 		o.CommonHttpProtocolOptions = &corev3.HttpProtocolOptions{}
@@ -45,7 +46,7 @@ func (m *mesh) editCluster(name string, edit func(*upstreamv3.HttpProtocolOption
 		ProtocolConfig: &upstreamv3.HttpProtocolOptions_ExplicitHttpConfig_HttpProtocolOptions{HttpProtocolOptions: h1}}}
 	edit(o, h1)
 	a, err := anypb.New(o)
-	must(m.t, err)
+	testutil.NoError(m.t, err)
 	c.TypedExtensionProtocolOptions = map[string]*anypb.Any{key: a}
 	m.ads.set(name, &c)
 }
@@ -89,7 +90,7 @@ func readHead(r *bufio.Reader) (string, error) {
 // With preserve_case a client and a server that know no other names than "X-FOO" and "X-bar" understand each other.
 func TestHeaderCase(t *testing.T) {
 	a, err := anypb.New(&casev3.PreserveCaseFormatterConfig{})
-	must(t, err)
+	testutil.NoError(t, err)
 	keep := &corev3.Http1ProtocolOptions_HeaderKeyFormat{HeaderFormat: &corev3.Http1ProtocolOptions_HeaderKeyFormat_StatefulFormatter{
 		StatefulFormatter: &corev3.TypedExtensionConfig{Name: "preserve_case", TypedConfig: a}}}
 	m := sampleMesh(t, withoutPolicy, editHTTP(func(h *hcmv3.HttpConnectionManager) {
@@ -99,10 +100,10 @@ func TestHeaderCase(t *testing.T) {
 	heads := m.rawPod("HTTP/1.1 200 OK\r\nContent-Length: 0\r\nX-bar: 1\r\n\r\n")
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	c, err := m.client("sleep").tunnel(httpVIP)
-	must(t, err)
+	testutil.NoError(t, err)
 	fmt.Fprint(c, "GET /hello HTTP/1.1\r\nHOST: a\r\nX-FOO: 1\r\n\r\n")
 	got, err := readHead(bufio.NewReader(c))
-	must(t, err)
+	testutil.NoError(t, err)
 	if !strings.Contains(got, "\r\nX-bar: 1\r\n") || !strings.Contains(got, "\r\nContent-Length: 0\r\n") || !strings.Contains(got, "\r\nserver: ") {
 		t.Errorf("the client gets\n%s", got)
 	}
@@ -127,7 +128,7 @@ func TestHeadsOfAnswers(t *testing.T) {
 		m.editCluster(httpCluster, func(o *upstreamv3.HttpProtocolOptions, _ *corev3.Http1ProtocolOptions) {
 			o.CommonHttpProtocolOptions.MaxHeadersCount = wrapperspb.UInt32(limit.fields)
 		})
-		eventually(t, fmt.Sprintf("%d with %d fields", limit.want, limit.fields), func() error {
+		testutil.Eventually(t, fmt.Sprintf("%d with %d fields", limit.want, limit.fields), func() error {
 			if status, _ := do(t, c, "GET", "http://helloworld:5000/hello", ""); status != limit.want {
 				return errNotYet
 			}
@@ -150,7 +151,7 @@ func TestRequestsThatTakeTooLong(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, err := m.client("sleep").tunnel(httpVIP)
-			must(t, err)
+			testutil.NoError(t, err)
 			fmt.Fprint(c, request)
 			r := bufio.NewReader(c)
 			head, err := readHead(r)
@@ -191,7 +192,7 @@ func TestIdleConnections(t *testing.T) {
 	m.endpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	c, err := m.client("sleep").tunnel(httpVIP)
-	must(t, err)
+	testutil.NoError(t, err)
 	r := bufio.NewReader(c)
 	begin := time.Now()
 	for range 2 {
@@ -255,7 +256,7 @@ func TestMirrorOfAnUpload(t *testing.T) {
 		_ = send.Close()
 	}()
 	resp, err := c.Post("http://helloworld:5000/hello", "", body)
-	must(t, err)
+	testutil.NoError(t, err)
 	_ = resp.Body.Close()
 	select {
 	case got := <-copies:
@@ -266,7 +267,7 @@ func TestMirrorOfAnUpload(t *testing.T) {
 		t.Fatal("nothing is copied")
 	}
 	resp, err = c.Post("http://helloworld:5000/hello/stuck", "", io.LimitReader(pattern{}, 16<<20))
-	must(t, err)
+	testutil.NoError(t, err)
 	_ = resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
 		t.Errorf("an upload whose copy is stuck: %s", resp.Status)

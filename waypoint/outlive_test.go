@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
@@ -59,7 +60,7 @@ func denyRequests(t *testing.T, path string) func(*listenerv3.Listener) {
 				}
 				h.HttpFilters = append([]*hcmv3.HttpFilter{httpFilter(t, "deny", &httprbacv3.RBAC{Rules: denyRules(path)})}, h.HttpFilters...)
 				a, err := anypb.New(&h)
-				must(t, err)
+				testutil.NoError(t, err)
 				f.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: a}
 			}
 		}
@@ -69,7 +70,7 @@ func denyRequests(t *testing.T, path string) func(*listenerv3.Listener) {
 // denyConnections denies all connections, in front of HTTP too.
 func denyConnections(t *testing.T) func(*listenerv3.Listener) {
 	a, err := anypb.New(&networkrbacv3.RBAC{StatPrefix: "tcp.", Rules: denyRules("")})
-	must(t, err)
+	testutil.NoError(t, err)
 	return func(l *listenerv3.Listener) {
 		for _, c := range l.GetFilterChains() {
 			c.Filters = append([]*listenerv3.Filter{{Name: "deny", ConfigType: &listenerv3.Filter_TypedConfig{TypedConfig: a}}}, c.GetFilters()...)
@@ -81,8 +82,8 @@ func denyConnections(t *testing.T) func(*listenerv3.Listener) {
 func withoutService(t *testing.T) func(*listenerv3.Listener) {
 	return func(l *listenerv3.Listener) {
 		b, err := protojson.Marshal(l)
-		must(t, err)
-		must(t, protojson.Unmarshal(bytes.ReplaceAll(b, []byte(vip), []byte("10.96.0.99")), l))
+		testutil.NoError(t, err)
+		testutil.NoError(t, protojson.Unmarshal(bytes.ReplaceAll(b, []byte(vip), []byte("10.96.0.99")), l))
 	}
 }
 
@@ -127,18 +128,18 @@ func (o open) echoes(t *testing.T) {
 	t.Helper()
 	b := make([]byte, 4)
 	_, err := io.WriteString(o.write, "tick")
-	must(t, err)
+	testutil.NoError(t, err)
 	_, err = io.ReadFull(o.read, b)
-	must(t, err)
+	testutil.NoError(t, err)
 }
 
 // websocket opens one inside a new tunnel.
 func (c *client) websocket(t *testing.T, path string) open {
 	t.Helper()
 	conn, err := c.tunnel(httpVIP)
-	must(t, err)
+	testutil.NoError(t, err)
 	_, err = fmt.Fprintf(conn, "GET %s HTTP/1.1\r\nHost: helloworld\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n", path)
-	must(t, err)
+	testutil.NoError(t, err)
 	r := bufio.NewReader(conn)
 	if head, err := readHead(r); err != nil || !strings.HasPrefix(head, "HTTP/1.1 101") {
 		t.Fatalf("%q %v", head, err)
@@ -153,9 +154,9 @@ func stream(t *testing.T, c *http.Client, path string) open {
 	body, w := io.Pipe()
 	t.Cleanup(func() { _ = w.Close() })
 	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://helloworld"+path, body)
-	must(t, err)
+	testutil.NoError(t, err)
 	resp, err := c.Do(r)
-	must(t, err)
+	testutil.NoError(t, err)
 	t.Cleanup(func() { _ = resp.Body.Close() })
 	if resp.StatusCode != http.StatusOK {
 		t.Fatal(resp.Status)
@@ -221,7 +222,7 @@ func TestKeptTunnelsMeetANewPolicy(t *testing.T) {
 				}
 			}
 			silent, err := c.tunnel(httpVIP) // in which nothing has been said
-			must(t, err)
+			testutil.NoError(t, err)
 			allParked(t)
 			m.push(t, func() { deny(m) })
 			before := served.Load()
@@ -266,7 +267,7 @@ func TestUnderscores(t *testing.T) {
 	// ask returns the answer to a request with an underscore in its head, or in its trailers.
 	ask := func(h *http.Client, trailer bool) string {
 		r, err := http.NewRequest(http.MethodPost, "http://helloworld/hello", struct{ io.Reader }{strings.NewReader("x")})
-		must(t, err)
+		testutil.NoError(t, err)
 		if trailer {
 			r.Trailer = http.Header{"X_user": {"admin"}}
 		} else {
@@ -278,7 +279,7 @@ func TestUnderscores(t *testing.T) {
 		}
 		defer func() { _ = resp.Body.Close() }()
 		body, err := io.ReadAll(resp.Body)
-		must(t, err)
+		testutil.NoError(t, err)
 		return fmt.Sprint(resp.StatusCode, " ", strings.ToLower(string(body)))
 	}
 	set := func(a corev3.HttpProtocolOptions_HeadersWithUnderscoresAction) {
@@ -318,7 +319,7 @@ func TestSessionsLeaveNothing(t *testing.T) {
 	var c clusterv3.Cluster
 	err := m.ads.res[xdsclient.TypeCluster][tcpCluster].UnmarshalTo(&c)
 	m.ads.mu.Unlock()
-	must(t, err)
+	testutil.NoError(t, err)
 	c.CircuitBreakers.Thresholds[0].MaxConnections = wrapperspb.UInt32(1)
 	m.ads.set(tcpCluster, &c)
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
@@ -335,9 +336,9 @@ func TestSessionsLeaveNothing(t *testing.T) {
 	if !strings.HasPrefix(line, "220") {
 		t.Fatalf("%q", line)
 	}
-	must(t, conn.(interface{ CloseWrite() error }).CloseWrite())
+	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
 	_, err = io.ReadAll(r)
-	must(t, err)
+	testutil.NoError(t, err)
 	client.conn.Close(nil)
-	eventually(t, "nothing is left", m.atRest)
+	testutil.Eventually(t, "nothing is left", m.atRest)
 }

@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
@@ -48,9 +49,9 @@ const (
 // name: -run TestPairsOfConfigurations/seed=7.
 func TestPairsOfConfigurations(t *testing.T) {
 	n, err := strconv.Atoi(cmp.Or(os.Getenv("GOWAYPOINT_PAIRS"), "200"))
-	must(t, err)
+	testutil.NoError(t, err)
 	from, err := strconv.Atoi(cmp.Or(os.Getenv("GOWAYPOINT_PAIRS_FROM"), "0"))
-	must(t, err)
+	testutil.NoError(t, err)
 	total := map[string]int{}
 	for seed := from; seed < from+max(1, n/(pairPushes*pairServices)); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
@@ -191,7 +192,7 @@ func (s *pairService) ask(t *testing.T) map[string]string {
 		for _, q := range questions {
 			name := fmt.Sprintf("%s %s %s who=%q", protocol, q.method, q.path, q.who)
 			req, err := http.NewRequest(q.method, "http://service:5000"+q.path, nil)
-			must(t, err)
+			testutil.NoError(t, err)
 			if q.who != "" {
 				req.Header.Set("X-Who", q.who)
 			}
@@ -214,7 +215,7 @@ func (m *mesh) listener(name string) *listenerv3.Listener {
 	samples := newADS(m.t)
 	samples.load("config/testdata/lds.json")
 	var l listenerv3.Listener
-	must(m.t, samples.res[xdsclient.TypeListener][name].UnmarshalTo(&l))
+	testutil.NoError(m.t, samples.res[xdsclient.TypeListener][name].UnmarshalTo(&l))
 	return &l
 }
 
@@ -274,7 +275,7 @@ func (x *pairs) listener(m *mesh, withoutMistakes bool) *listenerv3.Listener {
 	}
 	packed := l.GetFilterChainMatcher().GetMatcherTree().GetCustomMatch().GetTypedConfig()
 	var ranges matcherv3.IPMatcher
-	must(x.t, packed.UnmarshalTo(&ranges))
+	testutil.NoError(x.t, packed.UnmarshalTo(&ranges))
 	sample := ranges.RangeMatchers[0]
 	for i, s := range x.services {
 		r := proto.CloneOf(sample)
@@ -283,13 +284,13 @@ func (x *pairs) listener(m *mesh, withoutMistakes bool) *listenerv3.Listener {
 		for port, c := range map[string]*listenerv3.FilterChain{"5000": s.setup.http(x.t, web, withoutMistakes), "9000": s.setup.tcp(x.t, tcp)} {
 			c.Name = fmt.Sprint("pair|", port, "|", i)
 			name, err := anypb.New(wrapperspb.String(c.Name))
-			must(x.t, err)
+			testutil.NoError(x.t, err)
 			ports.Map[port].GetAction().TypedConfig = name
 			l.FilterChains = append(l.FilterChains, c)
 		}
 		ranges.RangeMatchers = append(ranges.RangeMatchers, r)
 	}
-	must(x.t, packed.MarshalFrom(&ranges))
+	testutil.NoError(x.t, packed.MarshalFrom(&ranges))
 	return l
 }
 
@@ -356,7 +357,7 @@ func (s setup) http(t *testing.T, like *listenerv3.FilterChain, withoutMistakes 
 	c := proto.CloneOf(like)
 	var h hcmv3.HttpConnectionManager
 	last := c.Filters[len(c.Filters)-1]
-	must(t, last.GetTypedConfig().UnmarshalTo(&h))
+	testutil.NoError(t, last.GetTypedConfig().UnmarshalTo(&h))
 	h.HttpFilters = slices.DeleteFunc(h.HttpFilters, func(f *hcmv3.HttpFilter) bool { return f.GetName() == "envoy.filters.http.rbac" })
 	if first := routes(&h)[0]; first.GetMatch().GetConnectMatcher() == nil {
 		first.Match = prefix("/")
@@ -367,7 +368,7 @@ func (s setup) http(t *testing.T, like *listenerv3.FilterChain, withoutMistakes 
 		}
 	}
 	a, err := anypb.New(&h)
-	must(t, err)
+	testutil.NoError(t, err)
 	last.ConfigType = &listenerv3.Filter_TypedConfig{TypedConfig: a}
 	return s.withNetwork(c)
 }

@@ -9,6 +9,8 @@ import (
 	"io"
 	"net/http"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // A session is a TCP session or an in-flight request that echoes lines.
@@ -84,7 +86,7 @@ func openStream(path string) func(*client, int) (*session, admission) {
 		body, w := io.Pipe()
 		ctx, cancel := context.WithCancel(context.Background())
 		req, err := http.NewRequestWithContext(ctx, http.MethodPut, "http://service:5000"+path, body)
-		must(c.m.t, err)
+		testutil.NoError(c.m.t, err)
 		req.Header = http.Header{"X-Echo": {"yes"}, "X-Id": {rand.Text()}}
 		h := c.http2(pairVIP(service) + ":5000")
 		h.Timeout = 0

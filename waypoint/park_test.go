@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -30,7 +31,7 @@ func TestIdleTunnelsHoldNoGoroutine(t *testing.T) {
 	for range n {
 		clients = append(clients, c.http(httpVIP))
 	}
-	eventually(t, "a goroutine in each tunnel", func() error { // in a slow round the first ones are parked before the last one is asked
+	testutil.Eventually(t, "a goroutine in each tunnel", func() error { // in a slow round the first ones are parked before the last one is asked
 		for _, h := range clients {
 			if s, _ := do(t, h, "GET", "http://helloworld:5000/hello", ""); s != 200 {
 				t.Fatal(s)
@@ -77,13 +78,13 @@ func TestParkedTunnelsForgetNothing(t *testing.T) {
 	ask := func(i int, text string) (status int, last bool) {
 		fmt.Fprint(cases[i].conn, text)
 		resp, err := http.ReadResponse(cases[i].in, nil)
-		must(t, err)
-		must(t, resp.Body.Close())
+		testutil.NoError(t, err)
+		testutil.NoError(t, resp.Body.Close())
 		return resp.StatusCode, resp.Close
 	}
 	for i := range cases {
 		conn, err := c.tunnel(httpVIP)
-		must(t, err)
+		testutil.NoError(t, err)
 		cases[i].conn, cases[i].in = conn, bufio.NewReader(conn)
 		if status, last := ask(i, begun+"\r\n"); status != 200 || last {
 			t.Fatalf("the first request: %d, last %t", status, last)
@@ -107,7 +108,7 @@ func waiting() int {
 // allParked waits until no tunnel holds a goroutine.
 func allParked(t *testing.T) {
 	t.Helper()
-	eventually(t, "idle tunnels without goroutines", func() error {
+	testutil.Eventually(t, "idle tunnels without goroutines", func() error {
 		if got := waiting(); got != 0 {
 			return fmt.Errorf("%d are still there", got)
 		}
@@ -128,16 +129,16 @@ func TestParkedTunnelEnds(t *testing.T) {
 	var conns []net.Conn
 	for range leave {
 		conn, err := c.tunnel(httpVIP)
-		must(t, err)
+		testutil.NoError(t, err)
 		fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\n\r\n")
 		_, err = conn.Read(make([]byte, 1<<10))
-		must(t, err)
+		testutil.NoError(t, err)
 		conns = append(conns, conn)
 	}
 	allParked(t)
 	for i, conn := range conns {
 		leave[i](conn)
-		eventually(t, "the stream's end", func() error {
+		testutil.Eventually(t, "the stream's end", func() error {
 			if n := c.conn.ActiveStreams(); n != len(conns)-1-i {
 				return fmt.Errorf("%d streams are open", n)
 			}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 )
@@ -18,7 +19,7 @@ import (
 // lasts waits until a problem is in the list, the metric and the log.
 func (m *mesh) lasts(t *testing.T, log *safeBuffer, kind problems.Kind, why string) {
 	t.Helper()
-	eventually(t, string(kind), func() error {
+	testutil.Eventually(t, string(kind), func() error {
 		all := m.server.Problems().Now()
 		i := slices.IndexFunc(all, func(p problems.Problem) bool { return p.Kind == kind && strings.Contains(p.Reason, why) })
 		if i < 0 || all[i].Since.IsZero() || time.Since(all[i].Since) > time.Minute {
@@ -81,7 +82,7 @@ func TestNoCertificateYet(t *testing.T) {
 		}
 	}()
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	eventually(t, "over", func() error {
+	testutil.Eventually(t, "over", func() error {
 		if !strings.Contains(log.String(), "resolved: workload certificate is missing or has not been renewed") {
 			return errNotYet
 		}

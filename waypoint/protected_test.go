@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
@@ -61,7 +62,7 @@ func (m *mesh) tlsPod(id string, behind bool, h http.Handler) (plain *atomic.Int
 		return plain
 	}
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(m.t, err)
+	testutil.NoError(m.t, err)
 	m.t.Cleanup(func() { _ = l.Close() })
 	go func() {
 		for {
@@ -84,20 +85,20 @@ func (m *mesh) originate(cluster string, edit func(*tlsv3.UpstreamTlsContext)) {
 	var c clusterv3.Cluster
 	err := m.ads.res[xdsclient.TypeCluster][cluster].UnmarshalTo(&c)
 	m.ads.mu.Unlock()
-	must(m.t, err)
+	testutil.NoError(m.t, err)
 	var outer internalv3.InternalUpstreamTransport
-	must(m.t, c.GetTransportSocket().GetTypedConfig().UnmarshalTo(&outer))
+	testutil.NoError(m.t, c.GetTransportSocket().GetTypedConfig().UnmarshalTo(&outer))
 	o := &tlsv3.UpstreamTlsContext{CommonTlsContext: &tlsv3.CommonTlsContext{
 		ValidationContextType: &tlsv3.CommonTlsContext_ValidationContext{ValidationContext: &tlsv3.CertificateValidationContext{
-			TrustedCa: &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: m.rootPEM}}}}}}
+			TrustedCa: &corev3.DataSource{Specifier: &corev3.DataSource_InlineBytes{InlineBytes: m.ca.PEM()}}}}}}
 	if edit != nil {
 		edit(o)
 	}
 	a, err := anypb.New(o)
-	must(m.t, err)
+	testutil.NoError(m.t, err)
 	outer.TransportSocket = &corev3.TransportSocket{Name: "tls", ConfigType: &corev3.TransportSocket_TypedConfig{TypedConfig: a}}
 	a, err = anypb.New(&outer)
-	must(m.t, err)
+	testutil.NoError(m.t, err)
 	c.TransportSocket.ConfigType = &corev3.TransportSocket_TypedConfig{TypedConfig: a}
 	m.ads.set(cluster, &c)
 }
@@ -130,7 +131,7 @@ func load(t *testing.T, c *client, since *atomic.Bool) (stop func() (failed int6
 			}
 		})
 	}
-	eventually(t, "the load", func() error {
+	testutil.Eventually(t, "the load", func() error {
 		if done.Load() < 100 {
 			return errNotYet
 		}
@@ -244,7 +245,7 @@ func TestSecretTakenBackStaysInUse(t *testing.T) {
 	})
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	h := m.client("sleep").http(httpVIP)
-	eventually(t, "the secret", func() error {
+	testutil.Eventually(t, "the secret", func() error {
 		if s, _ := do(t, h, "GET", "http://helloworld/hello", ""); s != 200 {
 			return errNotYet
 		}
@@ -252,7 +253,7 @@ func TestSecretTakenBackStaysInUse(t *testing.T) {
 	})
 	before := m.ads.accepted(xdsclient.TypeSecret)
 	m.ads.clear(xdsclient.TypeSecret)
-	eventually(t, "istiod takes it back", func() error {
+	testutil.Eventually(t, "istiod takes it back", func() error {
 		if m.ads.accepted(xdsclient.TypeSecret) == before {
 			return errNotYet
 		}

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
@@ -33,7 +34,7 @@ func (c *client) grpcConn(authority string) *grpc.ClientConn {
 	c.m.t.Helper()
 	cc, err := grpc.NewClient("passthrough:///"+authority, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) { return c.tunnel(authority) }))
-	must(c.m.t, err)
+	testutil.NoError(c.m.t, err)
 	c.m.t.Cleanup(func() { _ = cc.Close() })
 	return cc
 }
@@ -41,7 +42,7 @@ func (c *client) grpcConn(authority string) *grpc.ClientConn {
 // serveGRPC answers on any connection that it is given.
 func serveGRPC(t *testing.T) func(net.Conn) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	testutil.NoError(t, err)
 	s := grpc.NewServer()
 	testgrpc.RegisterTestServiceServer(s, interop.NewTestServer())
 	go func() { _ = s.Serve(l) }()
@@ -95,7 +96,7 @@ func TestGRPCLocalReplies(t *testing.T) {
 		t.Errorf("denied: %v", err)
 	}
 	m.editMain(withoutPolicy)
-	eventually(t, "UNAVAILABLE", func() error {
+	testutil.Eventually(t, "UNAVAILABLE", func() error {
 		_, err := tc.EmptyCall(context.Background(), &testgrpc.Empty{}) // nothing listens at the pod
 		if status.Code(err) != codes.Unavailable {
 			return fmt.Errorf("dead backend: %w", err)
@@ -124,11 +125,11 @@ func TestUpgrade(t *testing.T) {
 	m.endpoints("inbound-vip|5000|http|helloworld.default.svc.cluster.local", podV1+":5000")
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	conn, err := m.client("sleep").tunnel(httpVIP)
-	must(t, err)
+	testutil.NoError(t, err)
 	fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: helloworld:5000\r\nConnection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Key: k\r\n\r\n")
 	r := bufio.NewReader(conn)
 	resp, err := http.ReadResponse(r, nil)
-	must(t, err)
+	testutil.NoError(t, err)
 	_ = resp.Body.Close() // a 101 has none
 	if resp.StatusCode != http.StatusSwitchingProtocols || resp.Header.Get("Upgrade") != "websocket" || resp.Header.Get("Sec-Websocket-Accept") != "a" {
 		t.Fatalf("%d %v", resp.StatusCode, resp.Header)
@@ -136,12 +137,12 @@ func TestUpgrade(t *testing.T) {
 	for i := range 5 {
 		line := fmt.Sprintf("frame %d\n", i)
 		_, err := io.WriteString(conn, line)
-		must(t, err)
+		testutil.NoError(t, err)
 		if got, err := r.ReadString('\n'); got != line {
 			t.Fatalf("%q %v", got, err)
 		}
 	}
-	must(t, conn.(interface{ CloseWrite() error }).CloseWrite())
+	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
 	if _, err := r.ReadByte(); !errors.Is(err, io.EOF) {
 		t.Errorf("after the end: %v", err)
 	}
@@ -171,14 +172,14 @@ func TestServerEndsAnUpgrade(t *testing.T) {
 	m.endpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	conn, err := m.client("sleep").tunnel(httpVIP)
-	must(t, err)
+	testutil.NoError(t, err)
 	fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
 	if b, err := io.ReadAll(conn); err != nil || !strings.HasSuffix(string(b), "\r\n\r\nclose") {
 		t.Errorf("%q %v", b, err)
 	}
 	_, err = io.WriteString(conn, "closed")
-	must(t, err)
-	must(t, conn.(interface{ CloseWrite() error }).CloseWrite())
+	testutil.NoError(t, err)
+	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
 	if got, want := <-last, "closed <nil>"; got != want {
 		t.Errorf("the server got %q, want %q", got, want)
 	}
@@ -189,10 +190,10 @@ func TestUnknownUpgradeIsRefused(t *testing.T) {
 	m.helloPods()
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	conn, err := m.client("sleep").tunnel(httpVIP)
-	must(t, err)
+	testutil.NoError(t, err)
 	fmt.Fprint(conn, "GET /hello HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: irc\r\n\r\n")
 	resp, err := http.ReadResponse(bufio.NewReader(conn), nil)
-	must(t, err)
+	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
 	if resp.StatusCode != http.StatusForbidden {
 		t.Errorf("%d", resp.StatusCode)
@@ -213,7 +214,7 @@ func TestDirectResponseWithoutBody(t *testing.T) {
 	c := m.client("sleep")
 	for name, c := range map[string]*http.Client{"HTTP/1.1": c.http(httpVIP), "HTTP/2": c.http2(httpVIP)} {
 		resp, err := c.Get("http://helloworld:5000/hello")
-		must(t, err)
+		testutil.NoError(t, err)
 		b, err := io.ReadAll(resp.Body)
 		_ = resp.Body.Close() // read to its end
 		if err != nil || resp.StatusCode != http.StatusNoContent || len(b) > 0 || resp.Header.Get("Content-Length") != "" {
@@ -228,21 +229,21 @@ func TestPipelining(t *testing.T) {
 	m.helloPods()
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	conn, err := m.client("sleep").tunnel(httpVIP)
-	must(t, err)
+	testutil.NoError(t, err)
 	const n = 20
 	var all strings.Builder
 	for i := range n {
 		fmt.Fprintf(&all, "GET /hello/%d HTTP/1.1\r\nHost: helloworld\r\n\r\n", i)
 	}
 	_, err = io.WriteString(conn, all.String())
-	must(t, err)
-	must(t, conn.(interface{ CloseWrite() error }).CloseWrite()) // half-closed: the answers come all the same
+	testutil.NoError(t, err)
+	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite()) // half-closed: the answers come all the same
 	r := bufio.NewReader(conn)
 	for i := range n {
 		resp, err := http.ReadResponse(r, nil)
-		must(t, err)
+		testutil.NoError(t, err)
 		b, err := io.ReadAll(resp.Body)
-		must(t, err)
+		testutil.NoError(t, err)
 		_ = resp.Body.Close()
 		if !strings.Contains(string(b), fmt.Sprintf("GET /hello/%d\n", i)) {
 			t.Fatalf("answer %d: %q", i, b)
@@ -296,7 +297,7 @@ func TestHeadComesBeforeTheBody(t *testing.T) {
 	m.endpoints(httpCluster, podV1+":5000")
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	resp, err := m.client("sleep").http(httpVIP).Get("http://helloworld:5000/hello") // it has a time limit
-	must(t, err)
+	testutil.NoError(t, err)
 	close(release)
 	body, err := io.ReadAll(resp.Body)
 	if err := errors.Join(err, resp.Body.Close()); err != nil || string(body) != "an event" {

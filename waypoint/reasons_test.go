@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
@@ -31,7 +32,7 @@ func fileLog(t *testing.T, path, format string) *accesslogv3.AccessLog {
 	file, err := anypb.New(&filev3.FileAccessLog{Path: path, AccessLogFormat: &filev3.FileAccessLog_LogFormat{
 		LogFormat: &corev3.SubstitutionFormatString{Format: &corev3.SubstitutionFormatString_TextFormatSource{
 			TextFormatSource: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: format}}}}}})
-	must(t, err)
+	testutil.NoError(t, err)
 	return &accesslogv3.AccessLog{Name: "envoy.access_loggers.file", ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: file}}
 }
 
@@ -57,7 +58,7 @@ func editTCP(edit func(*tcpv3.TcpProxy)) func(*listenerv3.Listener) {
 func linesOf(t *testing.T, path string, n int) []string {
 	t.Helper()
 	var lines []string
-	eventually(t, fmt.Sprint(n, " lines in ", path), func() error {
+	testutil.Eventually(t, fmt.Sprint(n, " lines in ", path), func() error {
 		b, err := os.ReadFile(path)
 		lines = strings.Split(strings.TrimSuffix(string(b), "\n"), "\n")
 		if err == nil && bytes.Count(b, []byte("\n")) < n {
@@ -138,7 +139,7 @@ func TestWhichPolicyAndWhy(t *testing.T) {
 	if got := linesOf(t, sessions, 1)[0]; got != tcp {
 		t.Errorf("got %s\nwant %s", got, tcp)
 	}
-	eventually(t, "the log of denials", func() error {
+	testutil.Eventually(t, "the log of denials", func() error {
 		for _, want := range []string{
 			`msg="request denied" request="POST /hello" host=helloworld:5000 source=spiffe://cluster.local/ns/default/sa/sleep policy=none reason="` +
 				strings.ReplaceAll(why, `"`, `\"`) + `" destination=` + httpVIP + " request_id=",
@@ -154,7 +155,7 @@ func TestWhichPolicyAndWhy(t *testing.T) {
 		t.Error("the log of denials has a query")
 	}
 	var b bytes.Buffer
-	must(t, m.server.Registry().WriteProxy(&b))
+	testutil.NoError(t, m.server.Registry().WriteProxy(&b))
 	for _, want := range []string{
 		`waypoint_authz_decisions_total{policy="default/allow-get",action="ALLOW",result="allowed",enforcement="enforced"} 1`,
 		`waypoint_authz_decisions_total{policy="none",action="ALLOW",result="denied",enforcement="enforced"} 2`,

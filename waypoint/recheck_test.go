@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	clusterv3 "github.com/envoyproxy/go-control-plane/envoy/config/cluster/v3"
@@ -44,7 +45,7 @@ func (f checkFunc) Check(ctx context.Context, q *authv3.CheckRequest) (*authv3.C
 // serveAuthorizer runs an authorization service behind the cluster "authorizer".
 func (m *mesh) serveAuthorizer(check checkFunc) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(m.t, err)
+	testutil.NoError(m.t, err)
 	server := grpc.NewServer()
 	authv3.RegisterAuthorizationServer(server, check)
 	go func() { _ = server.Serve(l) }()
@@ -239,7 +240,7 @@ func TestPerRouteGuardChange(t *testing.T) {
 func TestMatcherChangeDrains(t *testing.T) {
 	skipping := func(prefix string) func(*listenerv3.Listener) {
 		var wrapper matchingv3.ExtensionWithMatcher
-		must(t, protojson.Unmarshal([]byte(`{
+		testutil.NoError(t, protojson.Unmarshal([]byte(`{
 			"extension_config": {"name": "deny", "typed_config": {
 				"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC", "rules": {}}},
 			"xds_matcher": {"matcher_tree": {
@@ -279,7 +280,7 @@ func TestNewConnectGuardDrainsTunnels(t *testing.T) {
 			m.endpoints(httpCluster, podV1+":5000")
 			m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 			tunnel, err := m.client("sleep").tunnel(httpVIP)
-			must(t, err)
+			testutil.NoError(t, err)
 			guard := setup{{http: filterPart(luaScript(`function envoy_on_request(h) end`))}}
 			m.push(t, func() {
 				m.editListener("connect_terminate", func(l *listenerv3.Listener) {
@@ -307,10 +308,10 @@ func TestRejectedClientIsDrained(t *testing.T) {
 		m.editListener("connect_terminate", func(l *listenerv3.Listener) {
 			config := l.GetFilterChains()[0].GetTransportSocket().GetTypedConfig()
 			var tls tlsv3.DownstreamTlsContext
-			must(t, config.UnmarshalTo(&tls))
+			testutil.NoError(t, config.UnmarshalTo(&tls))
 			validation := tls.GetCommonTlsContext().GetCombinedValidationContext().GetDefaultValidationContext()
 			validation.GetMatchTypedSubjectAltNames()[0].Matcher.MatchPattern = &matcherv3.StringMatcher_Suffix{Suffix: "/sa/sleep"}
-			must(t, config.MarshalFrom(&tls))
+			testutil.NoError(t, config.MarshalFrom(&tls))
 		})
 	})
 	wantReset(t, drained.read)

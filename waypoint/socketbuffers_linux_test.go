@@ -13,18 +13,19 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 )
 
 // queuedFrom returns the unread bytes in all sockets whose peer has the port.
 func queuedFrom(t *testing.T, port int) (total int64) {
 	table, err := os.ReadFile("/proc/net/tcp")
-	must(t, err)
+	testutil.NoError(t, err)
 	for line := range strings.Lines(string(table)) {
 		fields := strings.Fields(line)
 		if _, unread, _ := strings.Cut(fields[4], ":"); strings.HasSuffix(fields[2], fmt.Sprintf(":%04X", port)) {
 			n, err := strconv.ParseInt(unread, 16, 64)
-			must(t, err)
+			testutil.NoError(t, err)
 			total += n
 		}
 	}
@@ -40,11 +41,11 @@ func TestStalledDownloadsKeepSocketBuffersSmall(t *testing.T) {
 	// Use the segment size of Ethernet instead of loopback's 64 KiB.
 	ethernet := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) error {
 		return c.Control(func(fd uintptr) {
-			must(t, syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, 1460))
+			testutil.NoError(t, syscall.SetsockoptInt(int(fd), syscall.IPPROTO_TCP, syscall.TCP_MAXSEG, 1460))
 		})
 	}}
 	l, err := ethernet.Listen(t.Context(), "tcp", "127.0.0.1:0")
-	must(t, err)
+	testutil.NoError(t, err)
 	stalled, chunk := make(chan struct{}, downloads), make([]byte, 64<<10)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// A write that times out shows that the buffers on the way are full. If a
@@ -62,8 +63,8 @@ func TestStalledDownloadsKeepSocketBuffersSmall(t *testing.T) {
 	var clients sync.WaitGroup
 	for range downloads {
 		tunnel, err := m.client("sleep").tunnel(httpVIP)
-		must(t, err)
-		must(t, tunnel.SetDeadline(time.Now().Add(time.Minute)))
+		testutil.NoError(t, err)
+		testutil.NoError(t, tunnel.SetDeadline(time.Now().Add(time.Minute)))
 		clients.Go(func() {
 			_, _ = io.WriteString(tunnel, "GET /hello HTTP/1.1\r\nhost: helloworld\r\n\r\n")
 			if _, err := io.CopyN(io.Discard, tunnel, 2<<20); err != nil {

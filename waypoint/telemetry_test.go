@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 
 	accesslogv3 "github.com/envoyproxy/go-control-plane/envoy/config/accesslog/v3"
@@ -65,13 +66,13 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 	m := sampleMesh(t, editHTTP(func(h *hcmv3.HttpConnectionManager) {
 		zipkin, err := anypb.New(&tracev3.ZipkinConfig{CollectorCluster: "zipkin", CollectorEndpoint: "/api/v2/spans",
 			CollectorEndpointVersion: tracev3.ZipkinConfig_HTTP_JSON, TraceId_128Bit: true, CollectorHostname: "zipkin.test:9411"})
-		must(t, err)
+		testutil.NoError(t, err)
 		h.Tracing.Provider = &tracev3.Tracing_Http{Name: "envoy.tracers.zipkin", ConfigType: &tracev3.Tracing_Http_TypedConfig{TypedConfig: zipkin}}
 		h.Tracing.RandomSampling = &typev3.Percent{Value: 100}
 		file, err := anypb.New(&filev3.FileAccessLog{Path: logFile, AccessLogFormat: &filev3.FileAccessLog_LogFormat{
 			LogFormat: &corev3.SubstitutionFormatString{Format: &corev3.SubstitutionFormatString_TextFormatSource{
 				TextFormatSource: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: istioFormat}}}}}})
-		must(t, err)
+		testutil.NoError(t, err)
 		h.AccessLog = []*accesslogv3.AccessLog{{Name: "envoy.access_loggers.file", ConfigType: &accesslogv3.AccessLog_TypedConfig{TypedConfig: file}}}
 	}))
 	m.ads.set("zipkin", &clusterv3.Cluster{Name: "zipkin", ClusterDiscoveryType: &clusterv3.Cluster_Type{Type: clusterv3.Cluster_STATIC},
@@ -92,7 +93,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 
 	t.Run("metrics", func(t *testing.T) {
 		var b bytes.Buffer
-		eventually(t, "two requests that are counted, which is after their answers", func() error {
+		testutil.Eventually(t, "two requests that are counted, which is after their answers", func() error {
 			b.Reset()
 			if err := m.server.Registry().WriteProxy(&b); err != nil || strings.Count(b.String(), "\nistio_requests_total{") == 2 {
 				return err
@@ -131,7 +132,7 @@ func TestMetricLogAndSpanAgree(t *testing.T) {
 
 	t.Run("access log", func(t *testing.T) {
 		var lines []string
-		eventually(t, "two lines", func() error {
+		testutil.Eventually(t, "two lines", func() error {
 			b, err := os.ReadFile(logFile)
 			lines = strings.Split(strings.TrimSpace(string(b)), "\n")
 			if err == nil && len(lines) < 2 {
@@ -204,16 +205,16 @@ func TestTCPMetrics(t *testing.T) {
 	m.endpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1+":9000")
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	conn, err := m.client("sleep").tunnel(tcpVIP)
-	must(t, err)
+	testutil.NoError(t, err)
 	_, err = io.WriteString(conn, "twelve bytes")
-	must(t, err)
-	must(t, conn.(interface{ CloseWrite() error }).CloseWrite())
+	testutil.NoError(t, err)
+	testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
 	if b, _ := io.ReadAll(conn); string(b) != "twelve bytes" {
 		t.Fatalf("%q", b)
 	}
-	eventually(t, "the session's metrics", func() error {
+	testutil.Eventually(t, "the session's metrics", func() error {
 		var b bytes.Buffer
-		must(t, m.server.Registry().WriteProxy(&b))
+		testutil.NoError(t, m.server.Registry().WriteProxy(&b))
 		for _, name := range []string{"istio_tcp_connections_opened_total", "istio_tcp_connections_closed_total", "istio_tcp_sent_bytes_total", "istio_tcp_received_bytes_total"} {
 			if !strings.Contains(b.String(), name+"{") {
 				return fmt.Errorf("no %s", name)

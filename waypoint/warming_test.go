@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
@@ -19,7 +20,7 @@ import (
 // configuration, and a policy for another port takes effect.
 func TestModuleDelaysOnlyItsService(t *testing.T) {
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
-	must(t, err)
+	testutil.NoError(t, err)
 	requested, release := make(chan struct{}, 10), make(chan struct{})
 	modules := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		requested <- struct{}{}
@@ -68,7 +69,7 @@ func TestNewClusterDelaysOnlyItsRequests(t *testing.T) {
 	}
 
 	go func() {
-		eventually(t, "a waiting request", func() error {
+		testutil.Eventually(t, "a waiting request", func() error {
 			if m.server.ActiveRequests() == 0 {
 				return errNotYet
 			}
@@ -117,7 +118,7 @@ func TestDeletedExtensionIsForgotten(t *testing.T) {
 	respond("418")
 	m.ads.silence("")
 	respond("418")
-	eventually(t, "the new script", func() error {
+	testutil.Eventually(t, "the new script", func() error {
 		if get() != 418 {
 			return errNotYet
 		}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
@@ -35,11 +36,11 @@ func withPlugin(l *listenerv3.Listener) {
 func (m *mesh) pushPlugin(url, greeting string) {
 	m.t.Helper()
 	config, err := anypb.New(wrapperspb.String(greeting))
-	must(m.t, err)
+	testutil.NoError(m.t, err)
 	plugin, err := anypb.New(&wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{Name: "p", Configuration: config, Vm: &wasmv3.PluginConfig_VmConfig{VmConfig: &wasmv3.VmConfig{
 		Code: &corev3.AsyncDataSource{Specifier: &corev3.AsyncDataSource_Remote{Remote: &corev3.RemoteDataSource{HttpUri: &corev3.HttpUri{Uri: url}}}},
 	}}}})
-	must(m.t, err)
+	testutil.NoError(m.t, err)
 	m.ads.set("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
 }
 
@@ -66,7 +67,7 @@ func TestStartWithoutTheRegistry(t *testing.T) {
 // A plugin holds from the push on that brings it, on open connections too. While its next version is being fetched the last one serves, and nothing is refused.
 func TestPluginIsPushed(t *testing.T) {
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
-	must(t, err)
+	testutil.NoError(t, err)
 	fetched := make(chan struct{})
 	modules := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/next" {
@@ -82,11 +83,11 @@ func TestPluginIsPushed(t *testing.T) {
 	client := m.client("sleep").http(httpVIP)
 	ask := func() string {
 		req, err := http.NewRequest(http.MethodGet, "http://"+httpVIP+"/hello/world", nil)
-		must(t, err)
+		testutil.NoError(t, err)
 		req.Header.Set("X-Do", "greet response greeting")
 		resp, err := client.Do(req)
-		must(t, err)
-		must(t, resp.Body.Close())
+		testutil.NoError(t, err)
+		testutil.NoError(t, resp.Body.Close())
 		if resp.StatusCode != http.StatusOK {
 			t.Fatalf("status %d", resp.StatusCode)
 		}
@@ -103,7 +104,7 @@ func TestPluginIsPushed(t *testing.T) {
 		time.Sleep(5 * time.Millisecond)
 	}
 	close(fetched)
-	eventually(t, "the next version", func() error {
+	testutil.Eventually(t, "the next version", func() error {
 		if ask() != "two" {
 			return errNotYet
 		}
@@ -115,7 +116,7 @@ func TestPluginIsPushed(t *testing.T) {
 func TestNewPluginTakesItsTime(t *testing.T) {
 	t.Parallel() // it waits
 	module, err := os.ReadFile("filters/wasm/testdata/plugin.wasm")
-	must(t, err)
+	testutil.NoError(t, err)
 	modules := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		time.Sleep(6 * time.Second)
 		_, _ = w.Write(module)
@@ -129,11 +130,11 @@ func TestNewPluginTakesItsTime(t *testing.T) {
 	m.editMain(withPlugin)
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 		req, err := http.NewRequest(http.MethodGet, "http://"+httpVIP+"/hello/world", nil)
-		must(t, err)
+		testutil.NoError(t, err)
 		req.Header.Set("X-Do", "greet response greeting")
 		resp, err := client.Do(req)
-		must(t, err)
-		must(t, resp.Body.Close())
+		testutil.NoError(t, err)
+		testutil.NoError(t, resp.Body.Close())
 		if resp.StatusCode != http.StatusOK {
 			t.Fatalf("status %d", resp.StatusCode)
 		}
@@ -149,10 +150,10 @@ func TestPullSecretIsNotKept(t *testing.T) {
 	m := sampleMesh(t, withoutPolicy, withPlugin)
 	plugin, err := anypb.New(&wasmhttpv3.Wasm{Config: &wasmv3.PluginConfig{Name: "p", FailurePolicy: wasmv3.FailurePolicy_FAIL_OPEN, Vm: &wasmv3.PluginConfig_VmConfig{
 		VmConfig: &wasmv3.VmConfig{EnvironmentVariables: &wasmv3.EnvironmentVariables{KeyValues: map[string]string{"ISTIO_META_WASM_IMAGE_PULL_SECRET": "open sesame"}}}}}})
-	must(t, err)
+	testutil.NoError(t, err)
 	m.ads.set("ext", &corev3.TypedExtensionConfig{Name: "ext", TypedConfig: plugin})
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
-	eventually(t, "the plugin", func() error {
+	testutil.Eventually(t, "the plugin", func() error {
 		r, ok := m.server.XDS().Get(xdsclient.TypeExtensionConfig, "ext")
 		if !ok {
 			return errors.New("has not come")

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
@@ -60,7 +61,7 @@ func (m *mesh) editListener(name string, edit ...func(*listenerv3.Listener)) {
 	var l listenerv3.Listener
 	err := m.ads.res[xdsclient.TypeListener][name].UnmarshalTo(&l)
 	m.ads.mu.Unlock()
-	must(m.t, err)
+	testutil.NoError(m.t, err)
 	for _, e := range edit {
 		e(&l)
 	}
@@ -153,7 +154,7 @@ func TestGetOnlyPolicy(t *testing.T) {
 		}
 	}
 	resp, err := c.Head("http://helloworld:5000/hello")
-	must(t, err)
+	testutil.NoError(t, err)
 	_ = resp.Body.Close()
 	if resp.StatusCode != http.StatusForbidden {
 		t.Errorf("HEAD: %d", resp.StatusCode)
@@ -172,13 +173,13 @@ func TestHeaders(t *testing.T) {
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	c := m.client("sleep").http(httpVIP)
 	req, err := http.NewRequest(http.MethodGet, "http://helloworld:5000/hello/./a/../b?q=1", nil)
-	must(t, err)
+	testutil.NoError(t, err)
 	req.Header.Set("X-Forwarded-Client-Cert", "By=liar")
 	req.Header.Set("X-Envoy-Original-Path", "/liar")
 	resp, err := c.Do(req)
-	must(t, err)
+	testutil.NoError(t, err)
 	body, err := io.ReadAll(resp.Body)
-	must(t, err)
+	testutil.NoError(t, err)
 	_ = resp.Body.Close()
 	if !strings.HasSuffix(string(body), "GET /hello/b?q=1\n") {
 		t.Errorf("the path is normalised: %q", body)
@@ -215,7 +216,7 @@ func TestTunnelsThatLeadNowhere(t *testing.T) {
 			continue
 		}
 		_, err = io.WriteString(conn, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
-		must(t, err)
+		testutil.NoError(t, err)
 		_, err = conn.Read(make([]byte, 1))
 		var reset *message.ResetError
 		if !errors.As(err, &reset) || reset.Code != message.ConnectError {
@@ -223,11 +224,11 @@ func TestTunnelsThatLeadNowhere(t *testing.T) {
 		}
 	}
 	s, err := c.conn.Open()
-	must(t, err)
-	must(t, s.WriteHead(&message.Head{Method: "GET", Scheme: "https", Authority: "a", Path: "/"}, true))
+	testutil.NoError(t, err)
+	testutil.NoError(t, s.WriteHead(&message.Head{Method: "GET", Scheme: "https", Authority: "a", Path: "/"}, true))
 	var h message.Head
 	_, err = s.ReadHead(&h)
-	must(t, err)
+	testutil.NoError(t, err)
 	if h.Status != 404 {
 		t.Errorf("not a CONNECT: %d", h.Status)
 	}
@@ -238,7 +239,7 @@ func TestServerFirstTCP(t *testing.T) {
 	m := sampleMesh(t, withoutPolicy)
 	m.hbonePod(podV1, greeter)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	testutil.NoError(t, err)
 	t.Cleanup(func() { _ = l.Close() })
 	go func() {
 		for {
@@ -254,18 +255,18 @@ func TestServerFirstTCP(t *testing.T) {
 	c := m.client("sleep")
 	for range 8 {
 		conn, err := c.tunnel(tcpVIP)
-		must(t, err)
+		testutil.NoError(t, err)
 		r := bufio.NewReader(conn)
 		line, err := r.ReadString('\n')
-		must(t, err)
+		testutil.NoError(t, err)
 		if line != "220 who are you?\n" {
 			t.Fatalf("greeting %q", line)
 		}
 		_, err = io.WriteString(conn, "me\n")
-		must(t, err)
-		must(t, conn.(interface{ CloseWrite() error }).CloseWrite())
+		testutil.NoError(t, err)
+		testutil.NoError(t, conn.(interface{ CloseWrite() error }).CloseWrite())
 		rest, err := io.ReadAll(r)
-		must(t, err)
+		testutil.NoError(t, err)
 		if string(rest) != "hello me\nbye\n" {
 			t.Fatalf("rest %q", rest)
 		}
@@ -332,9 +333,9 @@ func TestSniffedPort(t *testing.T) {
 	}
 	for range 4 {
 		conn, err := c.tunnel(autoVIP)
-		must(t, err)
+		testutil.NoError(t, err)
 		_, err = io.WriteString(conn, "ping")
-		must(t, err)
+		testutil.NoError(t, err)
 		if b, _ := io.ReadAll(conn); string(b) != "pong" {
 			t.Errorf("TCP: %q", b)
 		}
@@ -365,7 +366,7 @@ func TestPolicyChangeHoldsForTheNextRequest(t *testing.T) {
 	}
 	before := m.server.Program().Version
 	m.editMain(withoutPolicy)
-	eventually(t, "the new program", func() error {
+	testutil.Eventually(t, "the new program", func() error {
 		if m.server.Program().Version == before {
 			return errNotYet
 		}
@@ -402,22 +403,22 @@ func TestLargeBodies(t *testing.T) {
 	c.Timeout = time.Minute
 	sum := sha256.New()
 	_, err := io.CopyN(sum, pattern{}, size)
-	must(t, err)
+	testutil.NoError(t, err)
 	want := fmt.Sprintf("%d %x", size, sum.Sum(nil))
 	for range 2 {
 		resp, err := c.Post("http://helloworld:5000/hello", "application/octet-stream", io.LimitReader(pattern{}, size))
-		must(t, err)
+		testutil.NoError(t, err)
 		got, err := io.ReadAll(resp.Body)
-		must(t, err)
+		testutil.NoError(t, err)
 		_ = resp.Body.Close()
 		if string(got) != want {
 			t.Errorf("upload: %s, want %s", got, want)
 		}
 		resp, err = c.Get("http://helloworld:5000/hello")
-		must(t, err)
+		testutil.NoError(t, err)
 		down := sha256.New()
 		n, err := io.Copy(down, resp.Body)
-		must(t, err)
+		testutil.NoError(t, err)
 		_ = resp.Body.Close()
 		if got := fmt.Sprintf("%d %x", n, down.Sum(nil)); got != want {
 			t.Errorf("download: %s, want %s", got, want)
@@ -445,7 +446,7 @@ func TestPolicyChangeEndsTCPSession(t *testing.T) {
 	m.endpoints("inbound-vip|9000|tcp|helloworld.default.svc.cluster.local", podV1+":9000")
 	m.start(waypoint.Drain{Grace: 100 * time.Millisecond})
 	conn, err := m.client("sleep").tunnel(tcpVIP)
-	must(t, err)
+	testutil.NoError(t, err)
 	r := bufio.NewReader(conn)
 	if line, err := r.ReadString('\n'); line != "220 who are you?\n" {
 		t.Fatalf("%q %v", line, err)

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
@@ -38,17 +39,17 @@ func TestEmptyConfigurationIsHeldBack(t *testing.T) {
 				}
 				return nil
 			}
-			must(t, serves())
+			testutil.NoError(t, serves())
 
 			was := m.ads.clear(typeURL)
 			series := `waypoint_config_behind_seconds{part="` + what + `",serves="last_good"}`
-			eventually(t, "the metric", func() error {
+			testutil.Eventually(t, "the metric", func() error {
 				if m.metric(series) == "" {
 					return errNotYet
 				}
 				return nil
 			})
-			must(t, serves())
+			testutil.NoError(t, serves())
 			m.server.Problems().Tell()
 			if !strings.Contains(log.String(), "istiod removed "+what) {
 				t.Errorf("the log does not tell:\n%s", log)
@@ -57,16 +58,16 @@ func TestEmptyConfigurationIsHeldBack(t *testing.T) {
 			for name, r := range was {
 				m.ads.setRaw(name, typeURL, r.GetValue())
 			}
-			eventually(t, "nothing behind", func() error {
+			testutil.Eventually(t, "nothing behind", func() error {
 				if m.metric(series) != "" {
 					return errNotYet
 				}
 				return nil
 			})
-			must(t, serves())
+			testutil.NoError(t, serves())
 
 			m.ads.clear(typeURL)
-			eventually(t, "the metric", func() error {
+			testutil.Eventually(t, "the metric", func() error {
 				if m.metric(series) == "" {
 					return errNotYet
 				}
@@ -74,7 +75,7 @@ func TestEmptyConfigurationIsHeldBack(t *testing.T) {
 			})
 			m.ads.stop()
 			m.ads.restart()
-			eventually(t, "nobody is served", func() error {
+			testutil.Eventually(t, "nobody is served", func() error {
 				if typeURL == xdsclient.TypeListener { // the port closes
 					conn, err := net.Dial("tcp", *m.addr.Load())
 					if err != nil {

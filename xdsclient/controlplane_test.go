@@ -21,6 +21,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/status"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // controlPlane is go-control-plane's delta ADS server behind TLS and a token check.
@@ -119,15 +121,15 @@ func secret() *func() (string, error) {
 }
 
 func TestControlPlane(t *testing.T) {
-	p, cp := newPKI(t), newControlPlane()
+	p, cp := newPKI(), newControlPlane()
 	addr, _ := cp.serve(t, p, "127.0.0.1:0")
 	cp.set(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("b")}, listener("l1"), listener("l2"))
 	c, h, _ := start(t, p, addr, withToken(secret()))
 
-	eventually(t, "clusters, endpoints and listeners arrive", func() bool {
+	testutil.WaitFor(t, "clusters, endpoints and listeners arrive", func() bool {
 		return h.names(TypeCluster) == "a b" && h.names(TypeEndpoint) == "a b" && h.names(TypeListener) == "l1 l2"
 	})
-	eventually(t, "all is acknowledged", func() bool {
+	testutil.WaitFor(t, "all is acknowledged", func() bool {
 		return cp.saw("send CDS ACK") && cp.saw("send EDS ACK") && cp.saw("send LDS ACK")
 	})
 	if !cp.saw("send CDS node=" + cp.node) {
@@ -141,7 +143,7 @@ func TestControlPlane(t *testing.T) {
 	changed := edsCluster("a")
 	changed.AltStatName = "changed"
 	cp.set(t, []*clusterv3.Cluster{changed, edsCluster("c")}, listener("l1"))
-	eventually(t, "the change arrives", func() bool {
+	testutil.WaitFor(t, "the change arrives", func() bool {
 		return h.names(TypeCluster) == "a c" && h.names(TypeEndpoint) == "a c" && h.names(TypeListener) == "l1"
 	})
 	r, ok := c.Get(TypeCluster, "a")
@@ -158,7 +160,7 @@ func TestControlPlane(t *testing.T) {
 
 	// A bad listener is refused by name; the good one is in force, and the stream goes on.
 	cp.set(t, []*clusterv3.Cluster{changed, edsCluster("c")}, &listenerv3.Listener{Name: "l1"}, listener("l3"))
-	eventually(t, "the NACK", func() bool {
+	testutil.WaitFor(t, "the NACK", func() bool {
 		return cp.saw("send LDS NACK\n     Error adding/updating listener(s) l1: address: missing")
 	})
 	if got := h.names(TypeListener); got != "l1 l3" {
@@ -175,21 +177,21 @@ func TestControlPlane(t *testing.T) {
 
 // TestRestart: the server goes away while the client serves on, and returns at the same address with another configuration.
 func TestRestart(t *testing.T) {
-	p, cp := newPKI(t), newControlPlane()
+	p, cp := newPKI(), newControlPlane()
 	addr, stop := cp.serve(t, p, "127.0.0.1:0")
 	cp.set(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("b")}, listener("l1"))
 	c, h, lines := start(t, p, addr, withToken(secret()))
-	eventually(t, "first configuration", func() bool { return h.names(TypeEndpoint) == "a b" && h.names(TypeListener) == "l1" })
+	testutil.WaitFor(t, "first configuration", func() bool { return h.names(TypeEndpoint) == "a b" && h.names(TypeListener) == "l1" })
 
 	stop()
-	eventually(t, "failures are counted", func() bool { return c.Status().Failures >= 3 && !c.Status().Connected })
+	testutil.WaitFor(t, "failures are counted", func() bool { return c.Status().Failures >= 3 && !c.Status().Connected })
 	if got := h.names(TypeCluster); got != "a b" {
 		t.Errorf("in force while istiod is away: %q", got)
 	}
 	before := h.log()
 	cp.set(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("c")}, listener("l1"))
 	cp.serve(t, p, addr)
-	eventually(t, "second configuration", func() bool { return h.names(TypeCluster) == "a c" && h.names(TypeEndpoint) == "a c" })
+	testutil.WaitFor(t, "second configuration", func() bool { return h.names(TypeCluster) == "a c" && h.names(TypeEndpoint) == "a c" })
 	if got := strings.TrimPrefix(h.log(), before); strings.Contains(got, "+a") || strings.Contains(got, "+l1") {
 		t.Errorf("unchanged resources were applied again:%s", got)
 	}
@@ -200,15 +202,15 @@ func TestRestart(t *testing.T) {
 
 // TestRecycledConnections: istiod ends connections of a certain age, here of a fifth of a second instead of half an hour.
 func TestRecycledConnections(t *testing.T) {
-	p, cp := newPKI(t), newControlPlane()
+	p, cp := newPKI(), newControlPlane()
 	addr, _ := cp.serve(t, p, "127.0.0.1:0", grpc.KeepaliveParams(keepalive.ServerParameters{
 		MaxConnectionAge: 200 * time.Millisecond, MaxConnectionAgeGrace: 50 * time.Millisecond,
 	}))
 	cp.set(t, []*clusterv3.Cluster{edsCluster("a")}, listener("l1"))
 	c, h, lines := start(t, p, addr, withToken(secret()))
-	eventually(t, "three streams", func() bool { return c.Status().Streams >= 3 && c.Status().Connected })
+	testutil.WaitFor(t, "three streams", func() bool { return c.Status().Streams >= 3 && c.Status().Connected })
 	cp.set(t, []*clusterv3.Cluster{edsCluster("a"), edsCluster("b")}, listener("l1"))
-	eventually(t, "a change on a later stream", func() bool { return h.names(TypeCluster) == "a b" && h.names(TypeEndpoint) == "a b" })
+	testutil.WaitFor(t, "a change on a later stream", func() bool { return h.names(TypeCluster) == "a b" && h.names(TypeEndpoint) == "a b" })
 	if n := strings.Count(h.log(), "+a"); n != 2 { // once as a cluster, once as endpoints
 		t.Errorf("a was applied %d times:\n%s", n, h.log())
 	}
@@ -219,12 +221,12 @@ func TestRecycledConnections(t *testing.T) {
 
 // TestTokenAndRootsAreReadAgain: both are wrong at first, and right later, as after a rotation.
 func TestTokenAndRootsAreReadAgain(t *testing.T) {
-	p, cp := newPKI(t), newControlPlane()
+	p, cp := newPKI(), newControlPlane()
 	addr, _ := cp.serve(t, p, "127.0.0.1:0")
 	cp.set(t, []*clusterv3.Cluster{edsCluster("a")}, listener("l1"))
 
 	var mu sync.Mutex
-	token, tokenErr, roots := "", errors.New("no such file"), newPKI(t).roots
+	token, tokenErr, roots := "", errors.New("no such file"), newPKI().roots
 	get := func() (string, error) {
 		mu.Lock()
 		defer mu.Unlock()
@@ -236,7 +238,7 @@ func TestTokenAndRootsAreReadAgain(t *testing.T) {
 	})
 	step := func(reason string, next func()) {
 		t.Helper()
-		eventually(t, reason, func() bool { return strings.Contains(c.Status().LastError, reason) })
+		testutil.WaitFor(t, reason, func() bool { return strings.Contains(c.Status().LastError, reason) })
 		mu.Lock()
 		next()
 		mu.Unlock()
@@ -245,7 +247,7 @@ func TestTokenAndRootsAreReadAgain(t *testing.T) {
 	step("the token is empty", func() { token = "stale\n" })
 	step("certificate signed by unknown authority", func() { roots = p.roots })
 	step(`Unauthenticated: token "Bearer stale"`, func() { token = "secret" })
-	eventually(t, "configuration", func() bool { return h.names(TypeCluster) == "a" && c.Status().Connected })
+	testutil.WaitFor(t, "configuration", func() bool { return h.names(TypeCluster) == "a" && c.Status().Connected })
 	if n := lines.count("failed to get configuration"); n != 4 {
 		t.Errorf("four reasons were logged as %d", n)
 	}

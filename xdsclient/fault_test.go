@@ -19,6 +19,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func rootsOf(mu *sync.Mutex, roots **x509.CertPool) func() (*x509.CertPool, error) {
@@ -50,7 +52,7 @@ func initial(r *discoveryv3.DeltaDiscoveryRequest) bool { return r.GetResponseNo
 
 // TestGarbage: resources that are no protobufs are rejected by name; the others of the response are in force.
 func TestGarbage(t *testing.T) {
-	p := newPKI(t)
+	p := newPKI()
 	truncated := pack(t, "truncated", edsCluster("truncated"))
 	truncated.Resource.Value = truncated.Resource.Value[:len(truncated.Resource.Value)-3]
 	response := &discoveryv3.DeltaDiscoveryResponse{TypeUrl: TypeCluster, Nonce: "n1", Resources: []*discoveryv3.Resource{
@@ -95,7 +97,7 @@ func TestGarbage(t *testing.T) {
 
 // TestRefusals: istiod refuses for a while, in every way that it knows, and then serves.
 func TestRefusals(t *testing.T) {
-	p := newPKI(t)
+	p := newPKI()
 	refusals := []error{
 		status.Error(codes.PermissionDenied, "no identities"), status.Error(codes.PermissionDenied, "no identities"),
 		status.Error(codes.Unauthenticated, "token expired"),
@@ -117,7 +119,7 @@ func TestRefusals(t *testing.T) {
 		return nil
 	}})
 	c, _, lines := start(t, p, addr, nil)
-	eventually(t, "connected", func() bool { return c.Status().Connected })
+	testutil.WaitFor(t, "connected", func() bool { return c.Status().Connected })
 	s := c.Status()
 	if s.Failures != uint64(len(refusals)) || s.Streams != uint64(len(refusals))+1 || s.ControlPlane != "istiod-1" {
 		t.Errorf("status %+v", s)
@@ -135,7 +137,7 @@ func TestRefusals(t *testing.T) {
 // TestSilence: the server opens the stream and says nothing. The client waits, keeps asking for what is subscribed, and can be
 // stopped (start checks that).
 func TestSilence(t *testing.T) {
-	p := newPKI(t)
+	p := newPKI()
 	asked := make(chan struct{})
 	addr, _ := serve(t, p, "127.0.0.1:0", &scripted{script: func(s deltaStream) error {
 		_, err := until(s, TypeSecret, func(r *discoveryv3.DeltaDiscoveryRequest) bool {
@@ -149,7 +151,7 @@ func TestSilence(t *testing.T) {
 		return nil
 	}})
 	c, h, _ := start(t, p, addr, nil)
-	eventually(t, "the stream opens", func() bool { return c.Status().Streams == 1 })
+	testutil.WaitFor(t, "the stream opens", func() bool { return c.Status().Streams == 1 })
 	c.Subscribe(TypeSecret, "kubernetes://tls")
 	<-asked
 	if s := c.Status(); s.Connected || s.Failures != 0 || h.log() != "" {
@@ -165,8 +167,8 @@ func TestDeafPort(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = l.Close() }() // the test is over
-	c, _, _ := start(t, newPKI(t), l.Addr().String(), nil)
-	eventually(t, "the attempt fails", func() bool { return c.Status().Failures > 0 })
+	c, _, _ := start(t, newPKI(), l.Addr().String(), nil)
+	testutil.WaitFor(t, "the attempt fails", func() bool { return c.Status().Failures > 0 })
 	if got := c.Status().LastError; !strings.HasPrefix(got, "Unavailable") {
 		t.Errorf("reason %q", got)
 	}
@@ -175,7 +177,7 @@ func TestDeafPort(t *testing.T) {
 // TestServerThatDoesNotRead sends far more responses than the answers to them fit into the flow-control window, and reads none. If
 // the client waited for its answers to be taken, both would wait for ever.
 func TestServerThatDoesNotRead(t *testing.T) {
-	p := newPKI(t)
+	p := newPKI()
 	const responses = 3000
 	addr, _ := serve(t, p, "127.0.0.1:0", &scripted{script: func(s deltaStream) error {
 		if _, err := until(s, TypeCluster, initial); err != nil {
@@ -190,7 +192,7 @@ func TestServerThatDoesNotRead(t *testing.T) {
 		return nil
 	}}, grpc.InitialWindowSize(64<<10), grpc.InitialConnWindowSize(64<<10))
 	c, _, _ := start(t, p, addr, nil)
-	eventually(t, "all responses are read", func() bool { return c.Status().Responses == responses })
+	testutil.WaitFor(t, "all responses are read", func() bool { return c.Status().Responses == responses })
 	s := c.Status()
 	if s.Streams != 1 {
 		t.Errorf("status %+v", s)
@@ -202,7 +204,7 @@ func TestServerThatDoesNotRead(t *testing.T) {
 
 // TestLargeResponse: a push may be larger than gRPC's default limit of 4 MiB.
 func TestLargeResponse(t *testing.T) {
-	p := newPKI(t)
+	p := newPKI()
 	large := &clusterv3.Cluster{Name: "large", AltStatName: strings.Repeat("x", 6<<20)}
 	want, err := proto.Marshal(large)
 	if err != nil {
@@ -221,7 +223,7 @@ func TestLargeResponse(t *testing.T) {
 		return nil
 	}})
 	c, _, _ := start(t, p, addr, nil)
-	eventually(t, "it arrives", func() bool { _, ok := c.Get(TypeCluster, "large"); return ok })
+	testutil.WaitFor(t, "it arrives", func() bool { _, ok := c.Get(TypeCluster, "large"); return ok })
 	if r, _ := c.Get(TypeCluster, "large"); !bytes.Equal(r.Bytes(), want) || !proto.Equal(r.Any(), &anypb.Any{TypeUrl: TypeCluster, Value: want}) {
 		t.Error("the bytes differ")
 	}
@@ -233,7 +235,7 @@ func TestLargeResponse(t *testing.T) {
 // TestSubscribeConcurrently subscribes from many goroutines while responses arrive. The server must end up with exactly the names that
 // are wanted, and no request may subscribe to everything.
 func TestSubscribeConcurrently(t *testing.T) {
-	p := newPKI(t)
+	p := newPKI()
 	const goroutines, names = 8, 20
 	var known sync.Map
 	addr, _ := serve(t, p, "127.0.0.1:0", &scripted{script: func(s deltaStream) error {
@@ -279,7 +281,7 @@ func TestSubscribeConcurrently(t *testing.T) {
 		})
 	}
 	workers.Wait()
-	eventually(t, "the server knows every second name", func() bool {
+	testutil.WaitFor(t, "the server knows every second name", func() bool {
 		n, wrong := 0, false
 		known.Range(func(k, _ any) bool {
 			n++
@@ -318,8 +320,8 @@ func TestPlaintext(t *testing.T) {
 }
 
 func TestRunTwice(t *testing.T) {
-	c, _, _ := start(t, newPKI(t), "127.0.0.1:1", nil)
-	eventually(t, "running", c.running.Load)
+	c, _, _ := start(t, newPKI(), "127.0.0.1:1", nil)
+	testutil.WaitFor(t, "running", c.running.Load)
 	if err := c.Run(context.Background()); err == nil || !strings.Contains(err.Error(), "twice") {
 		t.Errorf("error %v", err)
 	}

@@ -11,6 +11,8 @@ import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // Parts that are out at the same time do not overlap, whatever their sizes, and the next message gets the same memory.
@@ -159,10 +161,10 @@ func TestLargeResponses(t *testing.T) {
 		<-stream.Context().Done()
 		return nil
 	}
-	p := newPKI(t)
+	p := newPKI()
 	addr, _ := serve(t, p, "127.0.0.1:0", &scripted{script: served})
 	c, _, _ := start(t, p, addr, func(c *Config) { c.Wildcard = []string{TypeListener} })
-	eventually(t, "four responses", func() bool { return c.Stats(TypeListener).Accepted == 4 })
+	testutil.WaitFor(t, "four responses", func() bool { return c.Stats(TypeListener).Accepted == 4 })
 	runtime.GC()
 	for i, v := range values {
 		for name, want := range map[string][]byte{"whole": v, "half": v[:len(v)/2], "short": v[:100]} {

@@ -13,8 +13,8 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"github.com/gowaypoint/gowaypoint/authz/grpcauthz"
-	"github.com/gowaypoint/gowaypoint/authz/internal/testpki"
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
 // A server that only namespace web may ask.
@@ -33,10 +33,10 @@ spec:
 		fmt.Println(err)
 		return
 	}
-	ca := testpki.New() // in place of the mesh's
+	ca := testpki.NewCA("test") // in place of the mesh's
 	guard := grpcauthz.Options{Log: slog.New(slog.DiscardHandler)}
 	server := grpc.NewServer(
-		grpc.Creds(credentials.NewTLS(ca.Server())),
+		grpc.Creds(credentials.NewTLS(ca.ServerConfig())),
 		grpc.ChainUnaryInterceptor(guard.UnaryServerInterceptor(policies)),
 		grpc.ChainStreamInterceptor(guard.StreamServerInterceptor(policies)),
 	)
@@ -50,7 +50,7 @@ spec:
 	defer server.Stop()
 
 	for _, client := range []string{"spiffe://cluster.local/ns/web/sa/front", "spiffe://cluster.local/ns/jobs/sa/batch"} {
-		conn, err := grpc.NewClient(listener.Addr().String(), grpc.WithTransportCredentials(credentials.NewTLS(ca.Client(client))))
+		conn, err := grpc.NewClient(listener.Addr().String(), grpc.WithTransportCredentials(credentials.NewTLS(ca.ClientConfig(client))))
 		if err != nil {
 			fmt.Println(err)
 			return

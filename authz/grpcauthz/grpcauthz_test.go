@@ -22,8 +22,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/grpcauthz"
-	"github.com/gowaypoint/gowaypoint/authz/internal/testpki"
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
 const web = "spiffe://cluster.local/ns/web/sa/front"
@@ -83,22 +83,22 @@ func dial(t *testing.T, address string, creds credentials.TransportCredentials) 
 
 // Both kinds of call are decided by method, identity and metadata, and the client is not told why.
 func TestCalls(t *testing.T) {
-	ca := testpki.New()
+	ca := testpki.NewCA("test")
 	chain := policy(t, `{rules: [
 		{from: [{source: {namespaces: [web]}}], to: [{operation: {paths: [/grpc.health.v1.Health/Check]}}]},
 		{from: [{source: {namespaces: [web]}}], to: [{operation: {paths: [/grpc.health.v1.Health/Watch]}}], when: [{key: "request.headers[x-team]", values: [ops]}]}]}`)
 	var log logged
-	at := serve(t, credentials.NewTLS(ca.Server()), chain, &log)
+	at := serve(t, credentials.NewTLS(ca.ServerConfig()), chain, &log)
 	for _, c := range []struct {
 		name         string
 		config       *tls.Config
 		team         string
 		check, watch codes.Code
 	}{
-		{"web", ca.Client(web), "", codes.OK, codes.PermissionDenied},
-		{"web of team ops", ca.Client(web), "ops", codes.OK, codes.OK},
-		{"another namespace", ca.Client("spiffe://cluster.local/ns/x/sa/web"), "ops", codes.PermissionDenied, codes.PermissionDenied},
-		{"nobody", ca.Client(), "ops", codes.PermissionDenied, codes.PermissionDenied},
+		{"web", ca.ClientConfig(web), "", codes.OK, codes.PermissionDenied},
+		{"web of team ops", ca.ClientConfig(web), "ops", codes.OK, codes.OK},
+		{"another namespace", ca.ClientConfig("spiffe://cluster.local/ns/x/sa/web"), "ops", codes.PermissionDenied, codes.PermissionDenied},
+		{"nobody", ca.ClientConfig(), "ops", codes.PermissionDenied, codes.PermissionDenied},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			client := healthpb.NewHealthClient(dial(t, at, credentials.NewTLS(c.config)))
@@ -121,10 +121,10 @@ func TestCalls(t *testing.T) {
 
 // The log names who was refused.
 func TestWhoWasRefused(t *testing.T) {
-	ca := testpki.New()
+	ca := testpki.NewCA("test")
 	var log logged
-	at := serve(t, credentials.NewTLS(ca.Server()), policy(t, `{rules: [{from: [{source: {namespaces: [ops]}}]}]}`), &log)
-	_, err := healthpb.NewHealthClient(dial(t, at, credentials.NewTLS(ca.Client(web)))).Check(context.Background(), &healthpb.HealthCheckRequest{})
+	at := serve(t, credentials.NewTLS(ca.ServerConfig()), policy(t, `{rules: [{from: [{source: {namespaces: [ops]}}]}]}`), &log)
+	_, err := healthpb.NewHealthClient(dial(t, at, credentials.NewTLS(ca.ClientConfig(web)))).Check(context.Background(), &healthpb.HealthCheckRequest{})
 	if status.Code(err) != codes.PermissionDenied || !strings.Contains(log.String(), "source="+web) || !strings.Contains(log.String(), "address=127.0.0.1:") {
 		t.Errorf("%v; log %s", err, log.String())
 	}

@@ -20,8 +20,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/httpauthz"
-	"github.com/gowaypoint/gowaypoint/authz/internal/testpki"
 	"github.com/gowaypoint/gowaypoint/authz/policyfile"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
 const (
@@ -67,14 +67,14 @@ func (l *logged) take() string {
 var seen = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.URL.Path, " ", r.RequestURI) })
 
 // serve starts a guarded TLS server.
-func serve(t testing.TB, ca *testpki.CA, o httpauthz.Options, source httpauthz.Source) (*httptest.Server, *logged) {
+func serve(t testing.TB, ca *testpki.Certificate, o httpauthz.Options, source httpauthz.Source) (*httptest.Server, *logged) {
 	t.Helper()
 	log := &logged{}
 	o.Log = slog.New(slog.NewTextHandler(log, nil))
 	s := httptest.NewUnstartedServer(o.Middleware(seen, source))
 	s.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, 0)
 	if ca != nil {
-		s.TLS = ca.Server()
+		s.TLS = ca.ServerConfig()
 		s.StartTLS()
 	} else {
 		s.Start()
@@ -84,9 +84,9 @@ func serve(t testing.TB, ca *testpki.CA, o httpauthz.Options, source httpauthz.S
 }
 
 // get asks as a client with the identities, and returns status and body.
-func get(t testing.TB, ca *testpki.CA, method, target string, uris ...string) (int, string) {
+func get(t testing.TB, ca *testpki.Certificate, method, target string, uris ...string) (int, string) {
 	t.Helper()
-	client := &http.Client{Transport: &http.Transport{TLSClientConfig: ca.Client(uris...), DisableKeepAlives: true}}
+	client := &http.Client{Transport: &http.Transport{TLSClientConfig: ca.ClientConfig(uris...), DisableKeepAlives: true}}
 	request, err := http.NewRequestWithContext(context.Background(), method, target, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -105,7 +105,7 @@ func get(t testing.TB, ca *testpki.CA, method, target string, uris ...string) (i
 
 // Who the client is comes from its certificate. One without may be anybody.
 func TestIdentity(t *testing.T) {
-	ca := testpki.New()
+	ca := testpki.NewCA("test")
 	for _, c := range []struct {
 		policy string
 		uris   []string
@@ -138,15 +138,15 @@ func TestIdentity(t *testing.T) {
 
 // A certificate that nobody has verified is no identity, and the log says what to do about it.
 func TestUnverifiedCertificate(t *testing.T) {
-	ca, other := testpki.New(), testpki.New()
+	ca, other := testpki.NewCA("test"), testpki.NewCA("test")
 	log := &logged{}
 	s := httptest.NewUnstartedServer(httpauthz.Options{Log: slog.New(slog.NewTextHandler(log, nil))}.Middleware(seen, policies(t, `ALLOW: {from: [{source: {namespaces: [web]}}]}`)))
-	s.TLS = ca.Server()
+	s.TLS = ca.ServerConfig()
 	s.TLS.ClientAuth = tls.RequireAnyClientCert
 	s.StartTLS()
 	defer s.Close()
-	config := ca.Client()
-	config.Certificates = []tls.Certificate{other.Issue(web)}
+	config := ca.ClientConfig()
+	config.Certificates = []tls.Certificate{other.Issue(testpki.WorkloadTemplate(web)).TLS()}
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: config}}
 	defer client.CloseIdleConnections()
 	response, err := client.Get(s.URL)

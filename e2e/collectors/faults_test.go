@@ -12,6 +12,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // patient are providers that wait for a minute: longer than any test, so that a request which waited for its collector would show.
@@ -33,14 +34,14 @@ var spanMetric = regexp.MustCompile(`(?m)^\S*_spans_(sent|dropped|failed)_total(
 func fatesOf(t *testing.T, m *fake.Mesh) (f fates) {
 	t.Helper()
 	var text strings.Builder
-	must(t, m.Server.Registry().WriteProxy(&text))
+	testutil.NoError(t, m.Server.Registry().WriteProxy(&text))
 	found := spanMetric.FindAllStringSubmatch(text.String(), -1)
 	if len(found) != 3 {
 		t.Fatalf("metrics of spans: %q", found)
 	}
 	for _, s := range found {
 		n, err := strconv.Atoi(s[2])
-		must(t, err)
+		testutil.NoError(t, err)
 		*map[string]*int{"sent": &f.sent, "dropped": &f.dropped, "failed": &f.failed}[s[1]] = n
 	}
 	return f
@@ -75,10 +76,10 @@ func TestCollectorFaults(t *testing.T) {
 				t.Helper()
 				for range n {
 					resp, err := client.Get("http://app/")
-					must(t, err)
+					testutil.NoError(t, err)
 					_, err = io.Copy(io.Discard, resp.Body)
-					must(t, err)
-					must(t, resp.Body.Close())
+					testutil.NoError(t, err)
+					testutil.NoError(t, resp.Body.Close())
 					if resp.StatusCode != http.StatusOK {
 						t.Fatalf("%s: status %d", kind, resp.StatusCode)
 					}

@@ -10,6 +10,7 @@ import (
 	datav3 "github.com/envoyproxy/go-control-plane/envoy/data/accesslog/v3"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // One request and one TCP session are told of to each log service that a Telemetry resource names: Envoy's access log services, which
@@ -28,20 +29,20 @@ spec:
 `, nil)
 	client := m.Client("sleep").HTTP("10.96.0.11:80", false)
 	req, err := http.NewRequest(http.MethodGet, "http://echo-v1/logged", nil)
-	must(t, err)
+	testutil.NoError(t, err)
 	req.Header.Set("X-User", "alice")
 	resp, err := client.Do(req)
-	must(t, err)
+	testutil.NoError(t, err)
 	_, err = io.Copy(io.Discard, resp.Body)
-	must(t, err)
-	must(t, resp.Body.Close())
+	testutil.NoError(t, err)
+	testutil.NoError(t, resp.Body.Close())
 	conn, err := m.Client("sleep").Tunnel(t.Context(), "10.96.0.11:90")
-	must(t, err)
+	testutil.NoError(t, err)
 	_, err = io.WriteString(conn, "0123456789")
-	must(t, err)
+	testutil.NoError(t, err)
 	_, err = io.ReadFull(conn, make([]byte, len("echo-v1:")+10))
-	must(t, err)
-	must(t, conn.Close())
+	testutil.NoError(t, err)
+	testutil.NoError(t, conn.Close())
 
 	var entry *datav3.HTTPAccessLogEntry
 	fake.Eventually(t, "both log services have an entry", func() error {

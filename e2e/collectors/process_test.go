@@ -20,6 +20,8 @@ import (
 	"go.opentelemetry.io/collector/receiver/otlpreceiver"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // The environment of a collector that is a process of its own: what it speaks, where, and how it behaves.
@@ -108,8 +110,8 @@ func (p *process) start(t *testing.T, does string) {
 	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	out, err := cmd.StdoutPipe()
-	must(t, err)
-	must(t, cmd.Start())
+	testutil.NoError(t, err)
+	testutil.NoError(t, cmd.Start())
 	p.mu.Lock()
 	p.refusals = 0
 	p.mu.Unlock()

@@ -2,15 +2,10 @@ package collectors
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"encoding/pem"
 	"fmt"
 	"io"
-	"math/big"
 	"net"
 	"sync"
 	"testing"
@@ -32,6 +27,8 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
 // collector is an OpenTelemetry collector: its receivers, with sinks behind them.
@@ -48,7 +45,7 @@ type object = map[string]any
 func startCollector(t *testing.T) *collector {
 	t.Helper()
 	c := &collector{zipkin: portalloc.Address(t), otlpGRPC: portalloc.Address(t), otlpHTTP: portalloc.Address(t), otlpTLS: portalloc.Address(t)}
-	cert, key := serverCertificate(t)
+	cert, key := serverCertificate()
 	c.run(t, zipkinreceiver.NewFactory(), object{"endpoint": c.zipkin})
 	c.run(t, otlpreceiver.NewFactory(), object{"protocols": object{"grpc": object{"endpoint": c.otlpGRPC}, "http": object{"endpoint": c.otlpHTTP}}})
 	c.run(t, otlpreceiver.NewFactory(), object{"protocols": object{"http": object{"endpoint": c.otlpTLS, "tls": object{"cert_pem": cert, "key_pem": key}}}})
@@ -58,7 +55,7 @@ func startCollector(t *testing.T) *collector {
 func (c *collector) run(t *testing.T, f receiver.Factory, config object) {
 	t.Helper()
 	parts, err := startReceiver(f, config, &c.spans, &c.logs)
-	must(t, err)
+	testutil.NoError(t, err)
 	for _, p := range parts {
 		t.Cleanup(func() {
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
@@ -195,7 +192,7 @@ type logService struct {
 func startLogService(t *testing.T) *logService {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	testutil.NoError(t, err)
 	s, g := &logService{addr: l.Addr().String()}, grpc.NewServer()
 	alsv3.RegisterAccessLogServiceServer(g, s)
 	go func() { _ = g.Serve(l) }() // ends with Stop
@@ -226,25 +223,7 @@ func (s *logService) all() []*alsv3.StreamAccessLogsMessage {
 	return append([]*alsv3.StreamAccessLogsMessage(nil), s.messages...)
 }
 
-func serverCertificate(t *testing.T) (cert, key string) {
-	t.Helper()
-	k, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	must(t, err)
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), Subject: pkix.Name{CommonName: "otel"}, DNSNames: []string{"otel.obs.svc.cluster.local"},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour)}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, &k.PublicKey, k)
-	must(t, err)
-	pkcs8, err := x509.MarshalPKCS8PrivateKey(k)
-	must(t, err)
-	block := func(kind string, b []byte) string {
-		return string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: b}))
-	}
-	return block("CERTIFICATE", der), block("PRIVATE KEY", pkcs8)
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+func serverCertificate() (cert, key string) {
+	c := testpki.SelfSigned(x509.Certificate{Subject: pkix.Name{CommonName: "otel"}, DNSNames: []string{"otel.obs.svc.cluster.local"}})
+	return string(c.PEM()), string(c.KeyPEM())
 }

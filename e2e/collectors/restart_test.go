@@ -14,6 +14,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // logsOverHTTP has the waypoint log requests to echo-v2 to the collector's HTTP port, which no extension provider can say.
@@ -67,10 +68,10 @@ func TestCollectorRestarts(t *testing.T) {
 	start := func() (stop func()) {
 		config := object{"protocols": object{"grpc": object{"endpoint": byGRPC}, "http": object{"endpoint": byHTTP}}}
 		parts, err := startReceiver(otlpreceiver.NewFactory(), config, &c.spans, &c.logs)
-		must(t, err)
+		testutil.NoError(t, err)
 		return func() {
 			for _, p := range parts {
-				must(t, p.Shutdown(context.Background()))
+				testutil.NoError(t, p.Shutdown(context.Background()))
 			}
 		}
 	}
@@ -108,7 +109,7 @@ func TestCollectorRestarts(t *testing.T) {
 		})
 	}
 	var metrics strings.Builder
-	must(t, m.Server.Registry().WriteProxy(&metrics))
+	testutil.NoError(t, m.Server.Registry().WriteProxy(&metrics))
 	for _, name := range []string{"access_log_entries_failed", "access_log_entries_dropped", "spans_failed", "spans_dropped"} {
 		if !strings.Contains(metrics.String(), "waypoint_"+name+"_total 0\n") {
 			t.Errorf("%s is not 0 in\n%s", name, metrics.String())

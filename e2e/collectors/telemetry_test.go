@@ -8,6 +8,7 @@ import (
 	"go.opentelemetry.io/collector/pdata/pcommon"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // What Telemetry resources can say of tracing, beside a setting for the whole mesh, and policies on trial for the service whose spans
@@ -79,15 +80,15 @@ func TestTelemetryResources(t *testing.T) {
 	ask := func(name string, headers ...string) (http.Header, pcommon.TraceID) {
 		t.Helper()
 		req, err := http.NewRequest(http.MethodGet, "http://"+name+"/", nil)
-		must(t, err)
+		testutil.NoError(t, err)
 		var id pcommon.TraceID
 		copy(id[:], "trace to "+name+"       ")
 		for i := 0; i+1 < len(headers); i += 2 {
 			req.Header.Set(headers[i], replace(headers[i+1], "TRACE", hex.EncodeToString(id[:])))
 		}
 		resp, err := m.Client("sleep").HTTP(authority[name], false).Do(req)
-		must(t, err)
-		must(t, resp.Body.Close())
+		testutil.NoError(t, err)
+		testutil.NoError(t, resp.Body.Close())
 		if resp.StatusCode != http.StatusOK {
 			t.Fatalf("%s answers %s", name, resp.Status)
 		}

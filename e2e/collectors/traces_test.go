@@ -24,6 +24,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/xdsfields"
 )
 
@@ -61,7 +62,7 @@ type instrumented struct {
 func withOpenTelemetry(t *testing.T, c *collector) instrumented {
 	provider := func(name string) *sdktrace.TracerProvider {
 		exporter, err := otlptracegrpc.New(t.Context(), otlptracegrpc.WithEndpoint(c.otlpGRPC), otlptracegrpc.WithInsecure())
-		must(t, err)
+		testutil.NoError(t, err)
 		return sdktrace.NewTracerProvider(sdktrace.WithSyncer(exporter), sdktrace.WithResource(resource.NewSchemaless(attribute.String("service.name", name))))
 	}
 	client, backend := provider("client"), provider("backend")
@@ -85,16 +86,16 @@ func withZipkin(t *testing.T, c *collector) instrumented {
 		reporter := zipkinreporter.NewReporter("http://"+c.zipkin+"/api/v2/spans", zipkinreporter.BatchSize(1))
 		t.Cleanup(func() { _ = reporter.Close() }) // what it still has is nobody's any more
 		endpoint, err := zipkingo.NewEndpoint(name, "")
-		must(t, err)
+		testutil.NoError(t, err)
 		tr, err := zipkingo.NewTracer(reporter, zipkingo.WithLocalEndpoint(endpoint), zipkingo.WithTraceID128Bit(true), zipkingo.WithSharedSpans(false))
-		must(t, err)
+		testutil.NoError(t, err)
 		return tr
 	}
 	client, backend := tracer("client"), tracer("backend")
 	return instrumented{
 		transport: func(rt http.RoundTripper) http.RoundTripper {
 			tr, err := zipkinhttp.NewTransport(client, zipkinhttp.RoundTripper(rt))
-			must(t, err)
+			testutil.NoError(t, err)
 			return tr
 		},
 		handler: func(h http.Handler) http.Handler { return zipkinhttp.NewServerMiddleware(backend)(h) },
@@ -165,13 +166,13 @@ func join(t *testing.T, m *fake.Mesh, c *collector, app instrumented, authority,
 	client := m.Client("sleep").HTTP(authority, false)
 	client.Transport = app.transport(client.Transport)
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+name+path, nil)
-	must(t, err)
+	testutil.NoError(t, err)
 	req.Header.Set("X-User", "alice")
 	resp, err := client.Do(req)
-	must(t, err)
+	testutil.NoError(t, err)
 	_, err = io.Copy(io.Discard, resp.Body)
-	must(t, err)
-	must(t, resp.Body.Close())
+	testutil.NoError(t, err)
+	testutil.NoError(t, resp.Body.Close())
 	end()
 	if resp.StatusCode != status {
 		t.Fatalf("status %d, want %d", resp.StatusCode, status)
@@ -223,8 +224,8 @@ func TestOtherTracersAreReported(t *testing.T) {
 	}
 	for _, authority := range []string{"10.96.0.11:80", "10.96.0.12:80"} {
 		resp, err := m.Client("sleep").HTTP(authority, false).Get("http://echo/")
-		must(t, err)
-		must(t, resp.Body.Close())
+		testutil.NoError(t, err)
+		testutil.NoError(t, resp.Body.Close())
 		if resp.StatusCode != http.StatusOK {
 			t.Errorf("%s answers %d", authority, resp.StatusCode)
 		}

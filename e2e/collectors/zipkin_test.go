@@ -16,6 +16,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/zipkin"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // shown is a span as Zipkin's API shows it.
@@ -31,7 +32,7 @@ type shown struct {
 func TestZipkinServer(t *testing.T) {
 	t.Parallel()
 	server, err := zipkin.Start(t.Context())
-	must(t, err)
+	testutil.NoError(t, err)
 	defer server.Stop()
 	addr := strings.TrimPrefix(server.URL, "http://")
 	app := withZipkin(t, &collector{zipkin: addr})
@@ -62,12 +63,12 @@ func TestZipkinServer(t *testing.T) {
 		client := m.Client("sleep").HTTP("10.96.8.1:80", false)
 		client.Transport = app.transport(client.Transport)
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://shop"+path, nil)
-		must(t, err)
+		testutil.NoError(t, err)
 		resp, err := client.Do(req)
-		must(t, err)
+		testutil.NoError(t, err)
 		_, err = io.Copy(io.Discard, resp.Body)
-		must(t, err)
-		must(t, resp.Body.Close())
+		testutil.NoError(t, err)
+		testutil.NoError(t, resp.Body.Close())
 		end()
 		if resp.StatusCode != status {
 			t.Fatalf("%s: status %d", path, resp.StatusCode)
@@ -99,16 +100,16 @@ func TestZipkinServer(t *testing.T) {
 	}
 
 	var services, names []string
-	must(t, get("/api/v2/services", &services))
+	testutil.NoError(t, get("/api/v2/services", &services))
 	if want := []string{"backend", "client", "waypoint.default"}; !slices.Equal(services, want) {
 		t.Errorf("services %q, want %q", services, want)
 	}
-	must(t, get("/api/v2/spans?serviceName=waypoint.default", &names))
+	testutil.NoError(t, get("/api/v2/spans?serviceName=waypoint.default", &names))
 	if want := []string{"shop.default.svc.cluster.local:80/*"}; !slices.Equal(names, want) {
 		t.Errorf("spans of the waypoint %q, want %q", names, want)
 	}
 	var failed [][]shown
-	must(t, get("/api/v2/traces?serviceName=waypoint.default&annotationQuery="+url.QueryEscape("error and istio.destination_workload=shop"), &failed))
+	testutil.NoError(t, get("/api/v2/traces?serviceName=waypoint.default&annotationQuery="+url.QueryEscape("error and istio.destination_workload=shop"), &failed))
 	if len(failed) != 1 {
 		t.Errorf("%d traces of failed requests to shop, want 1", len(failed))
 	}
@@ -116,7 +117,7 @@ func TestZipkinServer(t *testing.T) {
 		Parent, Child string
 		CallCount     int
 	}
-	must(t, get(fmt.Sprint("/api/v2/dependencies?endTs=", time.Now().Add(time.Minute).UnixMilli()), &links))
+	testutil.NoError(t, get(fmt.Sprint("/api/v2/dependencies?endTs=", time.Now().Add(time.Minute).UnixMilli()), &links))
 	var calls []string
 	for _, l := range links {
 		calls = append(calls, fmt.Sprint(l.Parent, " → ", l.Child, " ", l.CallCount))

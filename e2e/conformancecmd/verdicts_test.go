@@ -23,6 +23,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
@@ -92,7 +93,7 @@ var faults = []struct{ name, old, new string }{
 
 func TestFaultsAreFound(t *testing.T) {
 	dir := t.TempDir()
-	must(t, os.WriteFile(filepath.Join(dir, "mesh.yaml"), []byte(configured), 0o600))
+	testutil.NoError(t, os.WriteFile(filepath.Join(dir, "mesh.yaml"), []byte(configured), 0o600))
 	for _, fault := range faults {
 		t.Run(fault.name, func(t *testing.T) {
 			t.Parallel()
@@ -130,7 +131,7 @@ spec:
 `
 	declared := strings.Replace(surroundings, "{name: http,", "{name: tcp,", 1)
 	dir := t.TempDir()
-	must(t, os.WriteFile(filepath.Join(dir, "mesh.yaml"), []byte(declared+policy), 0o600))
+	testutil.NoError(t, os.WriteFile(filepath.Join(dir, "mesh.yaml"), []byte(declared+policy), 0o600))
 	const conforms, differs, unknown = 0, 1, 2
 	for _, fault := range []struct {
 		name, old, new string
@@ -151,9 +152,9 @@ spec:
 				Port: testmesh.TCP, Edit: func(s *sidebyside.Side, r *testmesh.Resources) {
 					if enforceTCP(t, r, faulty); fault.name == "the node is gone" {
 						text, err := json.Marshal(r.Endpoints)
-						must(t, err)
+						testutil.NoError(t, err)
 						r.Endpoints = nil // or it would keep what the new text has not
-						must(t, json.Unmarshal([]byte(strings.ReplaceAll(string(text), s.Network+".2", s.Network+".9")), &r.Endpoints))
+						testutil.NoError(t, json.Unmarshal([]byte(strings.ReplaceAll(string(text), s.Network+".2", s.Network+".9")), &r.Endpoints))
 					}
 				},
 				Serve: func(_ *sidebyside.Side, c *sidebyside.Conn) { _, _ = io.Copy(io.Discard, c) }, // it says nothing, and ends with its client
@@ -179,8 +180,8 @@ spec:
 func files(t *testing.T, ca *testmesh.CA) (dir string) {
 	dir = t.TempDir()
 	key, err := ca.KeyPEM()
-	must(t, err)
-	must(t, errors.Join(os.WriteFile(dir+"/cert.pem", ca.RootPEM, 0o600), os.WriteFile(dir+"/key.pem", key, 0o600)))
+	testutil.NoError(t, err)
+	testutil.NoError(t, errors.Join(os.WriteFile(dir+"/cert.pem", ca.RootPEM, 0o600), os.WriteFile(dir+"/key.pem", key, 0o600)))
 	return dir
 }
 
@@ -200,11 +201,11 @@ func conformance(t *testing.T, configured, ca string, s *sidebyside.Side) (out [
 // compile makes what istiod would of policies.
 func compile(t *testing.T, text string, tcp bool) *istio.Rules {
 	set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(text)}}, manifest.Options{})
-	must(t, err)
+	testutil.NoError(t, err)
 	target, err := set.Target(manifest.Choice{For: "Service/default/helloworld", TCP: tcp})
-	must(t, err)
+	testutil.NoError(t, err)
 	rules, err := istio.Compile(set.IstioPolicies(), target.Target)
-	must(t, err)
+	testutil.NoError(t, err)
 	return rules
 }
 
@@ -212,9 +213,9 @@ func compile(t *testing.T, text string, tcp bool) *istio.Rules {
 func configs[F proto.Message](t *testing.T, filters []F) (all []any) {
 	for _, f := range filters {
 		b, err := protojson.Marshal(f)
-		must(t, err)
+		testutil.NoError(t, err)
 		o := object{}
-		must(t, json.Unmarshal(b, &o))
+		testutil.NoError(t, json.Unmarshal(b, &o))
 		all = append(all, o)
 	}
 	return all
@@ -249,12 +250,5 @@ func answer(_ *sidebyside.Side, c *sidebyside.Conn) {
 		if _, err := io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"); err != nil {
 			return
 		}
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }

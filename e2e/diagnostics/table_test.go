@@ -5,6 +5,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // table is a file of testdata: a mesh, what is applied to it when it runs, and the troubles in it.
@@ -35,7 +37,7 @@ type row struct {
 func readTable(t *testing.T, path string) (f table) {
 	t.Helper()
 	text, err := os.ReadFile(path)
-	must(t, err)
+	testutil.NoError(t, err)
 	sections := strings.Split("\n"+string(text), "\n-- ")
 	for _, s := range sections[1:] {
 		name, body, _ := strings.Cut(s, "\n")
@@ -94,11 +96,4 @@ func readRow(t *testing.T, block string) (r row) {
 
 func (r *row) String() string {
 	return fmt.Sprintf("%s%s%s: %s", r.cause, r.policy, r.problem, r.title)
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

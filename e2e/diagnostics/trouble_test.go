@@ -18,6 +18,7 @@ import (
 	istiolog "istio.io/istio/pkg/log"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
@@ -34,7 +35,7 @@ func TestMain(m *testing.M) {
 // Whatever goes wrong, the client's status, the log, /top and the metric name the same cause, and the same thing to look at.
 func TestTroubles(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
-	must(t, err)
+	testutil.NoError(t, err)
 	if len(files) == 0 {
 		t.Fatal("there is no table")
 	}
@@ -131,10 +132,10 @@ func counted(metrics, series string) bool {
 func (w *world) get(addr, path string) []byte {
 	w.m.T.Helper()
 	resp, err := http.Get("http://" + addr + path) //nolint:noctx // a test's own port
-	must(w.m.T, err)
+	testutil.NoError(w.m.T, err)
 	defer func() { _ = resp.Body.Close() }()
 	b, err := io.ReadAll(resp.Body)
-	must(w.m.T, err)
+	testutil.NoError(w.m.T, err)
 	return b
 }
 
@@ -144,7 +145,7 @@ func ports(t *testing.T, s *waypoint.Server) *admin.Server {
 	const any = "127.0.0.1:0"
 	a := admin.New(admin.Sources{Proxy: s, Version: "0.0.0", Level: new(slog.LevelVar)},
 		admin.Options{AdminAddr: any, StatusAddr: any, HealthAddr: any, PrometheusAddr: any, Logger: slog.New(slog.DiscardHandler)})
-	must(t, a.Listen())
+	testutil.NoError(t, a.Listen())
 	go func() { _ = a.Run(t.Context()) }() // ends with the test
 	t.Cleanup(a.Close)
 	return a

@@ -13,6 +13,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
@@ -29,9 +30,9 @@ func TestTroublesOfTheWaypoint(t *testing.T) {
 	}
 
 	other, err := testmesh.NewCA() // the mesh's CA was changed, and this client has the new one alone
-	must(t, err)
+	testutil.NoError(t, err)
 	client, err := other.Issue("default", "sleep")
-	must(t, err)
+	testutil.NoError(t, err)
 	cfg := client.TLS("")
 	dial := func() {
 		if c, err := tls.Dial("tcp", m.Server.Addresses()[0].String(), cfg); err == nil {
@@ -50,7 +51,7 @@ func TestTroublesOfTheWaypoint(t *testing.T) {
 		Node: m.Server.Node(), XDS: xdsclient.Config{Target: m.Istiod.Addr, Plaintext: true}, Secrets: identity.NewStore(identity.StoreOptions{}),
 		Listen: func(netip.AddrPort) (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") }, Logger: slog.New(slog.NewTextHandler(late, nil)),
 	})
-	must(t, err)
+	testutil.NoError(t, err)
 	go func() { _ = s.Run(t.Context()) }() // ends with the test
 	agree(&world{m, late, ports(t, s)}, row{title: "no certificate yet", problem: "certificate", reason: "no workload certificate has been issued", lookAt: "Check the logs of istiod"})
 

@@ -12,29 +12,26 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // named is a block of Markdown with a file name after its language.
 var named = regexp.MustCompile("(?ms)^```[a-z]+ ([a-z.]+)$\n(.*?)^```$")
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // The program that the document begins with has its filter in the demo, for the Service that the WasmPlugin names.
 func TestProgram(t *testing.T) {
 	root, err := filepath.Abs("../..")
-	must(t, err)
+	testutil.NoError(t, err)
 	read := func(name string) string {
 		b, err := os.ReadFile(filepath.Join(root, name)) //nolint:gosec // of the project
-		must(t, err)
+		testutil.NoError(t, err)
 		return string(b)
 	}
 	dir := t.TempDir()
-	write := func(name, text string) { must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600)) }
+	write := func(name, text string) {
+		testutil.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+	}
 	// In a workspace our module has no version, as in its own folder: so what is compiled there serves here.
 	language := regexp.MustCompile(`(?m)^go .*\n`).FindString(read("go.mod"))
 	write("go.mod", "module example.com/reader\n"+language)
@@ -51,8 +48,8 @@ func TestProgram(t *testing.T) {
 	demo := exec.Command(filepath.Join(dir, "reader"), "demo", "-f", "plugin.yaml", "--listen", "127.0.0.1:0") //nolint:gosec // it has just been built
 	demo.Dir = dir
 	out, err := demo.StdoutPipe()
-	must(t, err)
-	must(t, demo.Start())
+	testutil.NoError(t, err)
+	testutil.NoError(t, demo.Start())
 	defer func() {
 		_ = demo.Process.Signal(os.Interrupt)
 		_ = demo.Wait() // it ends by the signal
@@ -68,13 +65,13 @@ func TestProgram(t *testing.T) {
 	defer cancel()
 	for tenant, want := range map[string]int{"": http.StatusBadRequest, "a": http.StatusOK} {
 		req, err := http.NewRequestWithContext(ctx, http.MethodGet, entry+"/", nil)
-		must(t, err)
+		testutil.NoError(t, err)
 		if tenant != "" {
 			req.Header.Set("X-Tenant", tenant)
 		}
 		resp, err := http.DefaultClient.Do(req)
-		must(t, err)
-		must(t, resp.Body.Close())
+		testutil.NoError(t, err)
+		testutil.NoError(t, resp.Body.Close())
 		if resp.StatusCode != want {
 			t.Errorf("tenant %q: status %d, want %d", tenant, resp.StatusCode, want)
 		}

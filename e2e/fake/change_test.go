@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // allow is a policy that lets two paths through.
@@ -150,7 +152,7 @@ func TestHundredChanges(t *testing.T) {
 		start := time.Now()
 		for {
 			status, err := clients[0].get(now)
-			must(t, err)
+			testutil.NoError(t, err)
 			if status == 200 {
 				break
 			}
@@ -205,7 +207,7 @@ func TestIstiodRestart(t *testing.T) {
 			expect([]string{"/b", "/a"}[round], 403)
 			time.Sleep(5 * time.Millisecond)
 		}
-		must(t, m.Server.Ready())
+		testutil.NoError(t, m.Server.Ready())
 		m.Istiod.Serve()
 		now := []string{"/b", "/a"}[round]
 		Eventually(t, "what changed meanwhile arrives", func() error {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // Client returns the pod of that name as one that sends.
@@ -23,7 +24,7 @@ func (m *Mesh) Client(name string) *Pod {
 		return p
 	}
 	id, err := m.ca.Issue(p.Namespace, p.Account)
-	must(m.T, err)
+	testutil.NoError(m.T, err)
 	cfg := id.TLS("spiffe://cluster.local/ns/default/sa/waypoint")
 	p.client = &hbonepeer.Pool{Dial: func() (net.Conn, error) {
 		d := tls.Dialer{NetDialer: &net.Dialer{LocalAddr: loopback(p.IP), Timeout: 30 * time.Second}, Config: cfg}

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/miekg/dns"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // Names are what the DNS server of each mesh knows: addresses by name.
@@ -35,7 +37,7 @@ func (s *nameServer) know(names map[string][]string) {
 func startDNS(t testing.TB, names map[string][]string) (*nameServer, *net.Resolver) {
 	t.Helper()
 	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
-	must(t, err)
+	testutil.NoError(t, err)
 	s := &nameServer{address: conn.LocalAddr().String()}
 	s.know(names)
 	server := &dns.Server{PacketConn: conn, Handler: dns.HandlerFunc(func(w dns.ResponseWriter, q *dns.Msg) {

@@ -20,6 +20,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -40,19 +41,19 @@ func (m *Mesh) startEnvoy(dns string) {
 	t := m.T
 	t.Helper()
 	id, err := m.ca.Issue("default", "waypoint")
-	must(t, err)
+	testutil.NoError(t, err)
 	e := &realEnvoy{m: m, id: id, dns: dns}
 	all, err := e.resources()
-	must(t, err)
+	testutil.NoError(t, err)
 	e.control, err = testmesh.NewControlPlane(&testmesh.Resources{}, nil, all...)
-	must(t, err)
+	testutil.NoError(t, err)
 	t.Cleanup(e.control.Close)
 	bootstrap, err := testmesh.EnvoyADS(e.control.Address(), id)
-	must(t, err)
+	testutil.NoError(t, err)
 	bootstrap, err = e.complete(bootstrap)
-	must(t, err)
+	testutil.NoError(t, err)
 	e.process, err = envoy.Start(context.Background(), envoy.Config{Bootstrap: bootstrap, LogLevel: "error"})
-	must(t, err)
+	testutil.NoError(t, err)
 	t.Cleanup(func() {
 		log := e.process.Log()
 		if err := e.process.Stop(); err != nil {
@@ -96,8 +97,8 @@ func (m *Mesh) follow() {
 // follow hands on what istiod has sent since, and returns when Envoy has answered.
 func (e *realEnvoy) follow() {
 	all, err := e.resources()
-	must(e.m.T, err)
-	must(e.m.T, e.control.Replace(all))
+	testutil.NoError(e.m.T, err)
+	testutil.NoError(e.m.T, e.control.Replace(all))
 	e.settle()
 }
 

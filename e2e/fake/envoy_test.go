@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // envChosen names the fixtures that a real Envoy carries out, as a regular expression; empty: all.
@@ -56,7 +57,7 @@ func TestFixturesOnEnvoy(t *testing.T) {
 // onTurn are the fixtures that were asked for.
 func onTurn(t *testing.T) (names []string) {
 	files, err := filepath.Glob("testdata/*.txt")
-	must(t, err)
+	testutil.NoError(t, err)
 	for _, f := range files {
 		fixture, err := readFixture(f)
 		if err != nil || fixture.ours != "" {
@@ -65,6 +66,6 @@ func onTurn(t *testing.T) (names []string) {
 		names = append(names, strings.TrimSuffix(filepath.Base(f), ".txt"))
 	}
 	which, err := regexp.Compile(os.Getenv(envChosen))
-	must(t, err)
+	testutil.NoError(t, err)
 	return slices.DeleteFunc(names, func(n string) bool { return !which.MatchString(n) })
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -35,16 +36,16 @@ func TestMeshOfFaults(t *testing.T) {
 	const dir, file = "../faults/testdata/", "mesh.json"
 	read := func(name string) string {
 		text, err := os.ReadFile(dir + name)
-		must(t, err)
+		testutil.NoError(t, err)
 		return string(text)
 	}
 	m := &Mesh{T: t, Pods: map[string]*Pod{}, hosts: map[string]string{}}
 	var err error
 	m.ca, err = testmesh.NewCA()
-	must(t, err)
+	testutil.NoError(t, err)
 	objects := &manifests{}
 	_, err = objects.parse(read("mesh.yaml"))
-	must(t, err)
+	testutil.NoError(t, err)
 	m.Istiod = newIstiod(t, objects, read("meshconfig.yaml"))
 	_, resolver := startDNS(t, nil)
 	m.startServer(resolver, nil)
@@ -57,15 +58,15 @@ func TestMeshOfFaults(t *testing.T) {
 		fmt.Fprintf(got, "%c%q: [", "{,,"[i], kind.name)
 		for j, e := range m.Server.XDS().Snapshot(kind.url).Entries {
 			text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(&anypb.Any{TypeUrl: kind.url, Value: e.Accepted.Value})
-			must(t, err)
+			testutil.NoError(t, err)
 			got.WriteString([]string{"\n", ",\n"}[min(j, 1)])
-			must(t, json.Compact(got, text)) // protojson's spaces are random
+			testutil.NoError(t, json.Compact(got, text)) // protojson's spaces are random
 		}
 		got.WriteString("]\n")
 	}
 	got.WriteString("}\n")
 	if *update {
-		must(t, os.WriteFile(dir+file, got.Bytes(), 0o600))
+		testutil.NoError(t, os.WriteFile(dir+file, got.Bytes(), 0o600))
 	}
 	want := strings.Split(read(file), "\n")
 	for i, line := range strings.Split(got.String(), "\n") {

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	istiolog "istio.io/istio/pkg/log"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestMain(m *testing.M) {
@@ -29,7 +31,7 @@ func TestMain(m *testing.M) {
 // TestFixtures carries out testdata/*.txt.
 func TestFixtures(t *testing.T) {
 	files, err := filepath.Glob("testdata/*.txt")
-	must(t, err)
+	testutil.NoError(t, err)
 	if len(files) < 40 {
 		t.Errorf("%d fixtures", len(files))
 	}

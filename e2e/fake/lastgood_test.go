@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // mistakes are an option that is not honoured and decides nothing for echo-v1, a regular expression that is none for echo-v2, and a secret that is
@@ -70,7 +72,7 @@ func TestMistakesTakeNothingDown(t *testing.T) {
 	}
 	behind := func() (lines []string) {
 		var b strings.Builder
-		must(t, m.Server.Registry().WriteProxy(&b))
+		testutil.NoError(t, m.Server.Registry().WriteProxy(&b))
 		for line := range strings.Lines(b.String()) {
 			if strings.HasPrefix(line, "waypoint_config_behind_seconds{") {
 				lines = append(lines, line)

@@ -17,6 +17,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/envoy"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -24,9 +25,9 @@ import (
 // `waypoint conformance` expects.
 func TestMatrix(t *testing.T) {
 	binary, err := proxyproc.Built(t.Context(), t.TempDir())
-	must(t, err)
+	testutil.NoError(t, err)
 	written, err := exec.CommandContext(t.Context(), binary, "conformance", "matrix", "-n", "default").Output() //nolint:gosec // ours
-	must(t, err)
+	testutil.NoError(t, err)
 	n := 0 // an API server gives addresses
 	matrix := regexp.MustCompile(`spec: \{ports`).ReplaceAllStringFunc(string(written), func(string) string {
 		n++
@@ -40,21 +41,21 @@ func TestMatrix(t *testing.T) {
 		var all []json.RawMessage
 		for _, e := range m.Server.XDS().Snapshot(url).Entries {
 			message, err := e.Accepted.Message()
-			must(t, err)
+			testutil.NoError(t, err)
 			text, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(message)
-			must(t, err)
+			testutil.NoError(t, err)
 			all = append(all, json.RawMessage(strings.ReplaceAll(string(text), "0.0.0.0", address)))
 		}
 		text, err := json.Marshal(all)
-		must(t, err)
-		must(t, json.Unmarshal(text, list))
+		testutil.NoError(t, err)
+		testutil.NoError(t, json.Unmarshal(text, list))
 	}
 	id, err := m.ca.Issue("default", "waypoint")
-	must(t, err)
+	testutil.NoError(t, err)
 	bootstrap, err := testmesh.Envoy(r, id)
-	must(t, err)
+	testutil.NoError(t, err)
 	theirs, err := envoy.Start(t.Context(), envoy.Config{Bootstrap: bootstrap, LogLevel: "error"})
-	must(t, err)
+	testutil.NoError(t, err)
 	t.Cleanup(func() {
 		if err := theirs.Stop(); err != nil {
 			t.Error(err)
@@ -63,9 +64,9 @@ func TestMatrix(t *testing.T) {
 
 	dir := t.TempDir()
 	key, err := m.ca.KeyPEM()
-	must(t, err)
+	testutil.NoError(t, err)
 	for name, text := range map[string]string{"mesh.yaml": base + "\n---\n" + matrix, "ca.pem": string(m.ca.RootPEM), "key.pem": string(key)} {
-		must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+		testutil.NoError(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
 	}
 	for name, waypoint := range map[string]string{"ours": *m.addr.Load(), "Envoy": address + ":15008"} {
 		t.Run(name, func(t *testing.T) {

@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // A gRPC stream that is open when a policy comes which denies it does not go on.
@@ -35,11 +37,11 @@ func TestOpenStreamMeetsADeny(t *testing.T) {
 	Eventually(t, "the stream has reached its pod", func() error {
 		for range 2 { // either pod may have it
 			q, err := http.NewRequest(http.MethodGet, "http://echo/", nil)
-			must(t, err)
+			testutil.NoError(t, err)
 			q.Header.Set("Recall", "stream")
 			a, err := c.Do(q)
-			must(t, err)
-			must(t, a.Body.Close())
+			testutil.NoError(t, err)
+			testutil.NoError(t, a.Body.Close())
 			if a.Header.Get("X-Seen") == "1" {
 				return nil
 			}

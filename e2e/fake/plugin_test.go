@@ -26,6 +26,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
@@ -45,21 +46,21 @@ func privateRegistry(t *testing.T) string {
 	}))
 	t.Cleanup(server.Close)
 	module, err := os.ReadFile("../../waypoint/filters/wasm/testdata/plugin.wasm")
-	must(t, err)
+	testutil.NoError(t, err)
 	var layer bytes.Buffer
 	z := gzip.NewWriter(&layer)
 	w := tar.NewWriter(z)
-	must(t, w.WriteHeader(&tar.Header{Name: "plugin.wasm", Size: int64(len(module)), Mode: 0o644}))
+	testutil.NoError(t, w.WriteHeader(&tar.Header{Name: "plugin.wasm", Size: int64(len(module)), Mode: 0o644}))
 	_, err = w.Write(module)
-	must(t, err)
-	must(t, w.Close())
-	must(t, z.Close())
+	testutil.NoError(t, err)
+	testutil.NoError(t, w.Close())
+	testutil.NoError(t, z.Close())
 	img, err := mutate.AppendLayers(mutate.MediaType(empty.Image, types.OCIManifestSchema1), static.NewLayer(layer.Bytes(), types.OCILayer))
-	must(t, err)
+	testutil.NoError(t, err)
 	host := strings.TrimPrefix(server.URL, "http://")
 	ref, err := name.ParseReference(host + "/plugin:1")
-	must(t, err)
-	must(t, remote.Write(ref, img, remote.WithAuth(&authn.Basic{Username: "reader", Password: registryPassword})))
+	testutil.NoError(t, err)
+	testutil.NoError(t, remote.Write(ref, img, remote.WithAuth(&authn.Basic{Username: "reader", Password: registryPassword})))
 	return host
 }
 
@@ -101,13 +102,13 @@ spec:
 
 	// Asked as the waypoint asks, istiod does send it: otherwise this would show nothing.
 	conn, err := grpc.NewClient(m.Istiod.Addr, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	must(t, err)
+	testutil.NoError(t, err)
 	defer func() { _ = conn.Close() }()
 	stream, err := discoveryv3.NewAggregatedDiscoveryServiceClient(conn).DeltaAggregatedResources(t.Context())
-	must(t, err)
-	must(t, stream.Send(&discoveryv3.DeltaDiscoveryRequest{Node: m.node(), TypeUrl: xdsclient.TypeExtensionConfig, ResourceNamesSubscribe: []string{plugin}}))
+	testutil.NoError(t, err)
+	testutil.NoError(t, stream.Send(&discoveryv3.DeltaDiscoveryRequest{Node: m.node(), TypeUrl: xdsclient.TypeExtensionConfig, ResourceNamesSubscribe: []string{plugin}}))
 	sent, err := stream.Recv()
-	must(t, err)
+	testutil.NoError(t, err)
 	if len(sent.GetResources()) != 1 || !strings.Contains(string(sent.GetResources()[0].GetResource().GetValue()), registryPassword) {
 		t.Errorf("istiod sends %v", sent)
 	}

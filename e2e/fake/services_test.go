@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 
 	matcherv3 "github.com/cncf/xds/go/xds/type/matcher/v3"
@@ -67,9 +68,9 @@ func TestServicesOfTheBenchmarkAreIstiods(t *testing.T) {
 	many, err := testmesh.Services{
 		Config: testmesh.Config{Listen: pod(0), Pod: pod(0), VIP: testmesh.ServiceVIP(0)}, Count: n, Pod: pod,
 	}.Resources()
-	must(t, err)
+	testutil.NoError(t, err)
 	l, err := many.Listener(n)
-	must(t, err)
+	testutil.NoError(t, err)
 
 	theirs, ours := listener(t, m.held(xdsclient.TypeListener, "main_internal")), listener(t, l.GetResource())
 	chains, ranges := map[string]string{}, map[string]string{}
@@ -91,7 +92,7 @@ func TestServicesOfTheBenchmarkAreIstiods(t *testing.T) {
 		equal(t, "cluster "+cluster.GetName(), inWords(t, unpacked(t, cluster.GetResource(), &clusterv3.Cluster{})),
 			inWords(t, unpacked(t, m.held(xdsclient.TypeCluster, cluster.GetName()), &clusterv3.Cluster{})))
 		e, err := many.Endpoints(i, pod(i))
-		must(t, err)
+		testutil.NoError(t, err)
 		equal(t, "endpoints "+e.GetName(), inWords(t, unpacked(t, e.GetResource(), &endpointv3.ClusterLoadAssignment{})),
 			inWords(t, unpacked(t, m.held(xdsclient.TypeEndpoint, e.GetName()), &endpointv3.ClusterLoadAssignment{})))
 	}
@@ -109,7 +110,7 @@ func (m *Mesh) held(typeURL, name string) *anypb.Any {
 
 func unpacked[T proto.Message](t *testing.T, a *anypb.Any, into T) T {
 	t.Helper()
-	must(t, a.UnmarshalTo(into))
+	testutil.NoError(t, a.UnmarshalTo(into))
 	return into
 }
 
@@ -138,7 +139,7 @@ func withoutNode(t *testing.T, c *listenerv3.FilterChain) *listenerv3.FilterChai
 				tag.Type = &tracingv3.CustomTag_Literal_{Literal: &tracingv3.CustomTag_Literal{Value: "of the node"}}
 			}
 		}
-		must(t, f.GetTypedConfig().MarshalFrom(h))
+		testutil.NoError(t, f.GetTypedConfig().MarshalFrom(h))
 	}
 	return c
 }
@@ -146,7 +147,7 @@ func withoutNode(t *testing.T, c *listenerv3.FilterChain) *listenerv3.FilterChai
 func inWords(t *testing.T, m proto.Message) string {
 	t.Helper()
 	raw, err := protojson.MarshalOptions{Multiline: true}.Marshal(m)
-	must(t, err)
+	testutil.NoError(t, err)
 	return strings.ReplaceAll(string(raw), ":  ", ": ") // protojson varies its spaces on purpose
 }
 

@@ -18,6 +18,8 @@ import (
 	"google.golang.org/grpc/interop"
 	testgrpc "google.golang.org/grpc/interop/grpc_testing"
 	"google.golang.org/grpc/status"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 const interopService = `
@@ -55,7 +57,7 @@ func TestGRPCInterop(t *testing.T) {
 	for _, addr := range []string{"10.96.0.50:80", "10.96.0.50:81"} {
 		conn, err := grpc.NewClient("passthrough:///interop", grpc.WithTransportCredentials(insecure.NewCredentials()),
 			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return m.Client("sleep").Tunnel(ctx, addr) }))
-		must(t, err)
+		testutil.NoError(t, err)
 		ctx, cancel := context.WithTimeout(t.Context(), 60*time.Second)
 		c := testgrpc.NewTestServiceClient(conn)
 		// Each of these ends the process on failure, after saying which expectation of the interop specification was missed.
@@ -73,7 +75,7 @@ func TestGRPCInterop(t *testing.T) {
 		interop.DoSpecialStatusMessage(ctx, c)
 		interop.DoUnimplementedMethod(ctx, conn)
 		cancel()
-		must(t, conn.Close())
+		testutil.NoError(t, conn.Close())
 	}
 	if n := m.Pods["interop"].Tunnels.Load(); n == 0 {
 		t.Error("the pod was not reached through HBONE")
@@ -127,7 +129,7 @@ func TestLargeBodies(t *testing.T) {
 	const size = 20 << 20
 	sum := sha256.New()
 	_, err := io.CopyN(sum, &pattern{}, size)
-	must(t, err)
+	testutil.NoError(t, err)
 	want := fmt.Sprintf("%d %x", size, sum.Sum(nil))
 	h := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method == http.MethodPost {
@@ -151,19 +153,19 @@ func TestLargeBodies(t *testing.T) {
 		client := m.Client("sleep").HTTP(c.addr, c.h2)
 		client.Timeout = time.Minute
 		resp, err := client.Post("http://bulk/", "application/octet-stream", io.LimitReader(&pattern{}, size))
-		must(t, err)
+		testutil.NoError(t, err)
 		got, err := io.ReadAll(resp.Body)
-		must(t, err)
-		must(t, resp.Body.Close())
+		testutil.NoError(t, err)
+		testutil.NoError(t, resp.Body.Close())
 		if string(got) != want {
 			t.Errorf("%s: upload: %s, want %s", c.addr, got, want)
 		}
 		resp, err = client.Get("http://bulk/")
-		must(t, err)
+		testutil.NoError(t, err)
 		down := sha256.New()
 		n, err := io.Copy(down, resp.Body)
-		must(t, err)
-		must(t, resp.Body.Close())
+		testutil.NoError(t, err)
+		testutil.NoError(t, resp.Body.Close())
 		if got := fmt.Sprintf("%d %x", n, down.Sum(nil)); got != want {
 			t.Errorf("%s: download: %s, want %s", c.addr, got, want)
 		}
@@ -199,13 +201,13 @@ spec:
 		pods := map[string]bool{}
 		for range 4 {
 			req, err := http.NewRequest(http.MethodGet, "http://echo/", nil)
-			must(t, err)
+			testutil.NoError(t, err)
 			req.Header.Set("X-User", fmt.Sprint("user", user))
 			resp, err := c.Do(req)
-			must(t, err)
+			testutil.NoError(t, err)
 			_, err = io.Copy(io.Discard, resp.Body)
-			must(t, err)
-			must(t, resp.Body.Close())
+			testutil.NoError(t, err)
+			testutil.NoError(t, resp.Body.Close())
 			pods[resp.Header.Get("X-Pod")] = true
 			seen[resp.Header.Get("X-Pod")] = true
 		}

@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // logLine waits for the access log's line of a request.
@@ -19,7 +21,7 @@ func logLine(t *testing.T, match func(map[string]any) bool) map[string]any {
 	seen := 0
 	Eventually(t, "the line is in the access log", func() error {
 		lines, err := log.next()
-		must(t, err)
+		testutil.NoError(t, err)
 		for _, l := range lines {
 			if match(l) {
 				found = l
@@ -45,14 +47,14 @@ spec:
 func send(t *testing.T, c *http.Client, method, url, id string) {
 	t.Helper()
 	req, err := http.NewRequest(method, url, nil)
-	must(t, err)
+	testutil.NoError(t, err)
 	req.Header.Set("X-Request-Id", id)
 	req.Header.Set("User-Agent", "telemetry-test")
 	resp, err := c.Do(req)
-	must(t, err)
+	testutil.NoError(t, err)
 	_, err = io.Copy(io.Discard, resp.Body)
-	must(t, err)
-	must(t, resp.Body.Close())
+	testutil.NoError(t, err)
+	testutil.NoError(t, resp.Body.Close())
 }
 
 // The default format of the access log, field by field, for a request that was served, one that policy refused, and a TCP session
@@ -120,7 +122,7 @@ func TestAccessLog(t *testing.T) {
 // metric returns the label sets of the samples of a metric, with their values.
 func (m *Mesh) metric(name string) []map[string]string {
 	var b bytes.Buffer
-	must(m.T, m.Server.Registry().WriteProxy(&b))
+	testutil.NoError(m.T, m.Server.Registry().WriteProxy(&b))
 	var out []map[string]string
 	for _, line := range strings.Split(b.String(), "\n") {
 		rest, ok := strings.CutPrefix(line, name+"{")
@@ -154,12 +156,12 @@ func TestMetrics(t *testing.T) {
 	}
 	send(t, c, "POST", "http://echo-v1/", "metrics-denied")
 	conn, err := m.Client("curl").Tunnel(t.Context(), "10.96.0.10:90")
-	must(t, err)
+	testutil.NoError(t, err)
 	_, err = io.WriteString(conn, "0123456789")
-	must(t, err)
+	testutil.NoError(t, err)
 	_, err = io.ReadFull(conn, make([]byte, len("echo-vN:")+10))
-	must(t, err)
-	must(t, conn.Close())
+	testutil.NoError(t, err)
+	testutil.NoError(t, conn.Close())
 
 	common := map[string]string{
 		"reporter": "waypoint", "source_workload": "sleep", "source_workload_namespace": "default", "source_app": "sleep",

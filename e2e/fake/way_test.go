@@ -16,6 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 	"github.com/gowaypoint/gowaypoint/authz/x/proxypath"
 	"github.com/gowaypoint/gowaypoint/authz/x/query"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/internal/testutil/meshgen"
 )
 
@@ -28,7 +29,7 @@ func TestWay(t *testing.T) {
 	text := wayManifests(services)
 	m := Start(t, Options{Manifests: text})
 	set, err := manifest.Read([]manifest.Source{{Name: "mesh.yaml", Data: []byte(base + "\n---\n" + text)}}, manifest.Options{})
-	must(t, err)
+	testutil.NoError(t, err)
 	judge := proxypath.Judge{Set: set, Paths: pathnorm.Base}
 	said := map[string]int{}
 	for i := range services {
@@ -41,7 +42,7 @@ func TestWay(t *testing.T) {
 					Source: "cluster.local/ns/" + pod.Namespace + "/sa/" + pod.Account, Method: method, Path: path, Host: fmt.Sprintf("way-%d", i), Port: 80, SourceIP: netip.MustParseAddr(pod.IP),
 				}
 				answer, err := judge.Ask(proxypath.Options{Choice: manifest.Choice{For: fmt.Sprintf("Service/default/way-%d", i)}}, &q)
-				must(t, err)
+				testutil.NoError(t, err)
 				if len(answer.Said) != 1 {
 					t.Fatalf("%d ways: %v", len(answer.Said), answer.Why())
 				}

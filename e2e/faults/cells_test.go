@@ -5,6 +5,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // TestCells is the bench of troubles: what cells.md promises, cell by cell. Each party has a waypoint of its own, with a neighbour whose requests go on
@@ -18,7 +20,7 @@ func TestCells(t *testing.T) {
 			t.Parallel()
 			p.pods = append(p.pods, "neighbour")
 			s := surround(t, p.options)
-			must(t, s.learned())
+			testutil.NoError(t, s.learned())
 			before := s.settled(t)
 			stop := s.neighbour()
 			t.Cleanup(func() { // when all cells have ended

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/net/http2"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func init() {
@@ -31,13 +33,13 @@ func reaches(when moment) try {
 		clients := s.client("client", r.addr)
 		defer clients.Close()
 		if when == answering {
-			must(t, works(clients, "neighbour"))
+			testutil.NoError(t, works(clients, "neighbour"))
 		}
-		must(t, r.begin(fault, when))
+		testutil.NoError(t, r.begin(fault, when))
 		o := ask(clients, "neighbour", "/", 4*patience)
-		must(t, r.over())
+		testutil.NoError(t, r.over())
 		clients.Reset()
-		must(t, works(clients, "neighbour"))
+		testutil.NoError(t, works(clients, "neighbour"))
 		return o
 	}
 }
@@ -47,26 +49,26 @@ func sends(begin, rest, wrong string) try {
 	return func(t *testing.T, s *surroundings, fault string) outcome {
 		t.Helper()
 		c, err := s.clients.Connect(t.Context(), vip("neighbour"))
-		must(t, err)
+		testutil.NoError(t, err)
 		defer func() { _ = c.Close() }() // it has gone then
 		_, err = io.WriteString(c, begin)
-		must(t, err)
+		testutil.NoError(t, err)
 		time.Sleep(100 * time.Millisecond) // so that it is on its way
 		switch fault {
 		case reset:
 			c.(interface{ Reset(http2.ErrCode) }).Reset(http2.ErrCodeCancel)
 			return outcome{gets: untold}
 		case end:
-			must(t, c.(interface{ CloseWrite() error }).CloseWrite())
+			testutil.NoError(t, c.(interface{ CloseWrite() error }).CloseWrite())
 		case slow:
 			for i := range rest {
 				_, err = io.WriteString(c, rest[i:i+1])
-				must(t, err)
+				testutil.NoError(t, err)
 				time.Sleep(50 * time.Millisecond)
 			}
 		case garbage:
 			_, err = io.WriteString(c, wrong)
-			must(t, err)
+			testutil.NoError(t, err)
 		}
 		return hear(c, 3*time.Second)
 	}
@@ -88,20 +90,20 @@ func hear(c net.Conn, patience time.Duration) outcome {
 func reads(t *testing.T, s *surroundings, fault string) outcome {
 	t.Helper()
 	c, err := s.clients.Connect(t.Context(), vip("neighbour"))
-	must(t, err)
+	testutil.NoError(t, err)
 	defer func() { _ = c.Close() }() // it has gone then
 	path := "/huge"
 	if fault != silence {
 		path = "/long"
 	}
 	_, err = io.WriteString(c, "GET "+path+" HTTP/1.1\r\nHost: neighbour\r\n\r\n")
-	must(t, err)
+	testutil.NoError(t, err)
 	switch fault {
 	case reset:
 		c.(interface{ Reset(http2.ErrCode) }).Reset(http2.ErrCodeCancel)
 		return outcome{gets: untold}
 	case end:
-		must(t, c.(interface{ CloseWrite() error }).CloseWrite())
+		testutil.NoError(t, c.(interface{ CloseWrite() error }).CloseWrite())
 	case silence:
 		time.Sleep(2 * time.Second)
 	case slow:

@@ -11,6 +11,8 @@ import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func init() {
@@ -50,7 +52,7 @@ func changes(t *testing.T, _ *surroundings, fault string) outcome {
 	s := surround(t, options{pods: []string{"pod", "neighbour"}})
 	without, with := s.endpoints("pod")
 	_, err := s.control.Push([]*discoveryv3.Resource{without})
-	must(t, err)
+	testutil.NoError(t, err)
 	for began := time.Now(); ask(s.clients, "pod", "/", soon).gets != "503"; time.Sleep(20 * time.Millisecond) {
 		if time.Since(began) > soon {
 			t.Fatal("a service without a pod goes on answering")
@@ -59,21 +61,21 @@ func changes(t *testing.T, _ *surroundings, fault string) outcome {
 	inForce := soon
 	switch fault {
 	case refused:
-		must(t, s.istiod.begin(fault, connecting))
+		testutil.NoError(t, s.istiod.begin(fault, connecting))
 		s.control.Put(with)
 	case silence:
 		s.istiod.strand()
 		_, err = s.control.Push([]*discoveryv3.Resource{with})
-		must(t, err)
+		testutil.NoError(t, err)
 		inForce = keepalive + soon
 	default:
-		must(t, s.istiod.begin(fault, answering))
+		testutil.NoError(t, s.istiod.begin(fault, answering))
 		_, err = s.control.Push([]*discoveryv3.Resource{with})
-		must(t, err)
+		testutil.NoError(t, err)
 	}
 	o := worst(s.clients, "neighbour", lasts)
-	must(t, s.istiod.over())
-	must(t, worksWithin(inForce, s.clients, "pod"))
+	testutil.NoError(t, s.istiod.over())
+	testutil.NoError(t, worksWithin(inForce, s.clients, "pod"))
 	return o
 }
 
@@ -86,11 +88,11 @@ func (s *surroundings) endpoints(pod string) (without, with *discoveryv3.Resourc
 			continue
 		}
 		text, err := json.Marshal(o)
-		must(s.t, err)
+		testutil.NoError(s.t, err)
 		full := &anypb.Any{}
-		must(s.t, protojson.Unmarshal(text, full))
+		testutil.NoError(s.t, protojson.Unmarshal(text, full))
 		none, err := anypb.New(&endpointv3.ClusterLoadAssignment{ClusterName: name})
-		must(s.t, err)
+		testutil.NoError(s.t, err)
 		return &discoveryv3.Resource{Name: name, Resource: none}, &discoveryv3.Resource{Name: name, Resource: full}
 	}
 	s.t.Fatalf("no endpoints of %s", pod)
@@ -114,7 +116,7 @@ func certificate(t *testing.T, s *surroundings, fault string) outcome {
 	if fault == refused || fault == silence {
 		when = connecting
 	}
-	must(t, s.certs.begin(fault, when))
+	testutil.NoError(t, s.certs.begin(fault, when))
 	last, all := "", outcome{}
 	for began := time.Now(); time.Since(began) < renewed+lasts/2; time.Sleep(100 * time.Millisecond) {
 		now, o := serial()
@@ -123,7 +125,7 @@ func certificate(t *testing.T, s *surroundings, fault string) outcome {
 		}
 		last = now
 	}
-	must(t, s.certs.over())
+	testutil.NoError(t, s.certs.over())
 	for began := time.Now(); ; time.Sleep(100 * time.Millisecond) {
 		if now, o := serial(); now != last && o.gets == "200" {
 			return all
@@ -147,7 +149,7 @@ func starts(o options, who func(*surroundings) *relay) try {
 			if fault == refused || fault == silence {
 				when = connecting
 			}
-			must(t, r.begin(fault, when))
+			testutil.NoError(t, r.begin(fault, when))
 			over = time.Now().Add(lasts)
 			time.AfterFunc(lasts, func() {
 				if err := r.over(); err != nil {

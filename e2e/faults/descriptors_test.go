@@ -12,15 +12,16 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // Clients take more connections than the waypoint may have files open. Those that are too many are refused; the pod goes on answering its admin port
 // and probes, the log names the limit, and it serves again when clients leave.
 func TestNoDescriptorsLeft(t *testing.T) {
 	binary, err := proxyproc.Built(t.Context(), t.TempDir())
-	must(t, err)
+	testutil.NoError(t, err)
 	few := filepath.Join(t.TempDir(), "waypoint")
-	must(t, os.WriteFile(few, []byte("#!/bin/sh\nulimit -n 160\nexec "+binary+" \"$@\"\n"), 0o700))
+	testutil.NoError(t, os.WriteFile(few, []byte("#!/bin/sh\nulimit -n 160\nexec "+binary+" \"$@\"\n"), 0o700))
 	network := portalloc.Network(t)
 	proxy := start(t, few, network, nil)
 

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func init() {
@@ -23,16 +25,16 @@ func init() {
 func output(t *testing.T, _ *surroundings, fault string) outcome {
 	t.Helper()
 	reader, writer, err := os.Pipe()
-	must(t, err)
+	testutil.NoError(t, err)
 	defer func() { _, _ = reader.Close(), writer.Close() }() // one may be closed already
 	if fault == silence {
 		fill(t, writer)
 	}
 	s := surround(t, options{pods: []string{"neighbour"}, stdout: writer})
-	must(t, works(s.clients, "neighbour"))
+	testutil.NoError(t, works(s.clients, "neighbour"))
 	switch fault {
 	case end:
-		must(t, reader.Close())
+		testutil.NoError(t, reader.Close())
 	case slow:
 		go func() {
 			for b := make([]byte, 100); ; time.Sleep(10 * time.Millisecond) {
@@ -51,7 +53,7 @@ func logFile(t *testing.T, _ *surroundings, fault string) outcome {
 	t.Helper()
 	service := map[string]string{refused: "log-full", silence: "log-unread"}[fault]
 	pipe := filepath.Join(t.TempDir(), "log")
-	must(t, unix.Mkfifo(pipe, 0o600))
+	testutil.NoError(t, unix.Mkfifo(pipe, 0o600))
 	s := surround(t, options{pods: []string{service}, replace: []string{`"/no/such/directory/log"`, `"` + pipe + `"`}})
 	return ask(s.clients, service, "/", patience)
 }
@@ -61,16 +63,16 @@ func certificateFile(t *testing.T, s *surroundings, fault string) outcome {
 	t.Helper()
 	file := fmt.Sprintf("/proc/%d/cwd/var/run/secrets/workload-spiffe-credentials/cert-chain.pem", s.proxy.PID())
 	good, err := os.ReadFile(file)
-	must(t, err)
+	testutil.NoError(t, err)
 	if fault == garbage {
-		must(t, os.WriteFile(file, []byte(strings.Repeat("garbage\n", 100)), 0o600))
+		testutil.NoError(t, os.WriteFile(file, []byte(strings.Repeat("garbage\n", 100)), 0o600))
 	} else {
-		must(t, os.Remove(file))
+		testutil.NoError(t, os.Remove(file))
 	}
 	time.Sleep(500 * time.Millisecond)       // until the waypoint has looked
 	clients := s.client("client", s.address) // who connects anew
 	defer clients.Close()
 	o := ask(clients, "neighbour", "/", patience)
-	must(t, os.WriteFile(file, good, 0o600))
+	testutil.NoError(t, os.WriteFile(file, good, 0o600))
 	return o
 }

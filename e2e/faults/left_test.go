@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // holdings are what a waypoint holds.
@@ -68,15 +69,15 @@ func (s *surroundings) settled(t *testing.T) holdings {
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.pods)) {
 		if pods[name].run == nil && name != "tokens" { // whose keys may be to be fetched yet
-			must(t, works(s.clients, name))
+			testutil.NoError(t, works(s.clients, name))
 		}
 		if name == "session" {
-			must(t, s.carriesSessions())
+			testutil.NoError(t, s.carriesSessions())
 		}
 	}
 	time.Sleep(2500 * time.Millisecond) // goroutines of idle tunnels end after a second or two
 	h, err := s.holds()
-	must(t, err)
+	testutil.NoError(t, err)
 	return h
 }
 
@@ -88,7 +89,7 @@ func (s *surroundings) left(t *testing.T, before holdings) {
 	for began := time.Now(); ; time.Sleep(500 * time.Millisecond) {
 		var err error
 		now, err = s.holds()
-		must(t, err)
+		testutil.NoError(t, err)
 		if now.descriptors <= before.descriptors+len(s.pods) {
 			break
 		}

@@ -12,18 +12,19 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // A node's log agent hangs, and the pipe that is the waypoint's standard output is full. The waypoint starts, takes its configuration,
 // becomes ready, and ends when it is told to.
 func TestNobodyReadsTheLog(t *testing.T) {
 	reader, writer, err := os.Pipe()
-	must(t, err)
+	testutil.NoError(t, err)
 	defer func() { _, _ = reader.Close(), writer.Close() }()
 	fill(t, writer)
 
 	binary, err := proxyproc.Built(t.Context(), t.TempDir())
-	must(t, err)
+	testutil.NoError(t, err)
 	proxy := start(t, binary, portalloc.Network(t), writer)
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
@@ -36,11 +37,11 @@ func TestNobodyReadsTheLog(t *testing.T) {
 func fill(t *testing.T, pipe *os.File) {
 	t.Helper()
 	c, err := pipe.SyscallConn()
-	must(t, err)
+	testutil.NoError(t, err)
 	var resized error
-	must(t, c.Control(func(fd uintptr) { _, resized = unix.FcntlInt(fd, unix.F_SETPIPE_SZ, 1<<20) }))
-	must(t, resized)
-	must(t, pipe.SetWriteDeadline(time.Now().Add(time.Second)))
+	testutil.NoError(t, c.Control(func(fd uintptr) { _, resized = unix.FcntlInt(fd, unix.F_SETPIPE_SZ, 1<<20) }))
+	testutil.NoError(t, resized)
+	testutil.NoError(t, pipe.SetWriteDeadline(time.Now().Add(time.Second)))
 	for err == nil {
 		_, err = pipe.WriteString(strings.Repeat("x", 4095) + "\n")
 	}

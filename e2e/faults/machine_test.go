@@ -6,6 +6,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // machine tells how busy this machine is with others: how long something takes that takes no time. What a waypoint seems to wait may be that.
@@ -30,7 +32,7 @@ const steps = 6
 func (m *stopwatch) watch(t *testing.T) {
 	t.Helper()
 	c, err := net.Dial("tcp", listen(t, echo))
-	must(t, err)
+	testutil.NoError(t, err)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)

@@ -6,6 +6,8 @@ import (
 	"net"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // try makes trouble of one kind in one place, sends a client and tells what that got. When it returns the trouble is over, and everything works again.
@@ -49,13 +51,13 @@ func at(pod, service, path string, when moment) try {
 		t.Helper()
 		r := s.pods[pod]
 		if fault == refused {
-			must(t, r.begin(fault, connecting))
+			testutil.NoError(t, r.begin(fault, connecting))
 		} else {
-			must(t, r.begin(fault, when))
+			testutil.NoError(t, r.begin(fault, when))
 		}
 		o := ask(s.clients, service, path, patience)
-		must(t, r.over())
-		must(t, works(s.clients, service))
+		testutil.NoError(t, r.over())
+		testutil.NoError(t, works(s.clients, service))
 		return o
 	}
 }
@@ -66,13 +68,13 @@ func reports(pod, service string) try {
 		t.Helper()
 		r := s.pods[pod]
 		if fault == refused {
-			must(t, r.begin(fault, connecting))
+			testutil.NoError(t, r.begin(fault, connecting))
 		} else {
-			must(t, r.begin(fault, answering))
+			testutil.NoError(t, r.begin(fault, answering))
 		}
 		o := worst(s.clients, service, lasts)
-		must(t, r.over())
-		must(t, works(s.clients, service))
+		testutil.NoError(t, r.over())
+		testutil.NoError(t, works(s.clients, service))
 		return o
 	}
 }
@@ -92,20 +94,20 @@ func session(t *testing.T, s *surroundings, fault string) outcome {
 	t.Helper()
 	r := s.pods["session"]
 	if fault == refused {
-		must(t, r.begin(fault, connecting))
+		testutil.NoError(t, r.begin(fault, connecting))
 	}
 	c, err := s.clients.Connect(t.Context(), vip("session"))
-	must(t, err)
+	testutil.NoError(t, err)
 	if fault != refused {
 		if o := say(c, "hello"); o.gets != echoed {
 			t.Errorf("before the trouble a client gets %s", o.gets)
 		}
-		must(t, r.begin(fault, answering))
+		testutil.NoError(t, r.begin(fault, answering))
 	}
 	o := say(c, "is anybody there?")
 	_ = c.Close() // whatever came of it
-	must(t, r.over())
-	must(t, s.carriesSessions())
+	testutil.NoError(t, r.over())
+	testutil.NoError(t, s.carriesSessions())
 	return o
 }
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // start runs a waypoint on network.3, with one service whose pod is network.2, and returns when it is ready. Its standard output goes to stdout, or
@@ -15,29 +16,22 @@ import (
 func start(t *testing.T, binary, network string, stdout *os.File) proxyproc.Proxy {
 	t.Helper()
 	ca, err := testmesh.NewCA()
-	must(t, err)
+	testutil.NoError(t, err)
 	id, err := ca.Issue("default", "waypoint")
-	must(t, err)
+	testutil.NoError(t, err)
 	proxy, err := proxyproc.Waypoint(binary).Start(t.Context(), proxyproc.Setup{
 		Config: testmesh.Config{
 			Listen: netip.MustParseAddr(network + ".3"), VIP: netip.MustParseAddr("10.96.0.1"), Pod: netip.MustParseAddr(network + ".2"), Port: testmesh.HTTP,
 		},
 		Identity: id, RootPEM: ca.RootPEM, Client: netip.MustParseAddr(network + ".1"), Stdout: stdout, LogLevel: "debug",
 	})
-	must(t, err)
+	testutil.NoError(t, err)
 	t.Cleanup(func() {
 		if err := proxy.Stop(); err != nil {
 			t.Error(err)
 		}
 	})
 	return proxy
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // TestMain has the cells run all at the same time: they wait, and compute little.

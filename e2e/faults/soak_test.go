@@ -17,6 +17,8 @@ import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // cycle is how long clients are busy before they leave and the waypoint is looked at.
@@ -26,13 +28,13 @@ const cycle = 3 * time.Second
 // go. What the waypoint holds whenever nobody is there must not grow. It takes a minute, or as long as GOWAYPOINT_SOAK says ("1h").
 func TestSoak(t *testing.T) {
 	length, err := time.ParseDuration(cmp.Or(os.Getenv("GOWAYPOINT_SOAK"), "1m"))
-	must(t, err)
+	testutil.NoError(t, err)
 	machine.watch(t)
 	o := shortLived
 	o.pods = []string{"neighbour", "pod", "limited", "long", "session", "bare", "asks-grpc", "authz-grpc", "traced-otlp", "otlp"}
 	o.env = append(slices.Clone(o.env), "GOWAYPOINT_MAX_CONNECTION_AGE=4s")
 	s := surround(t, o)
-	must(t, s.learned())
+	testutil.NoError(t, s.learned())
 
 	pushing := make(chan struct{})
 	stop := make(chan struct{})
@@ -58,7 +60,7 @@ func TestSoak(t *testing.T) {
 		requests += s.busy(t, faults[i%len(faults)])
 		time.Sleep(2 * time.Second) // goroutines of idle tunnels end after a second or two
 		h, err := s.holds()
-		must(t, err)
+		testutil.NoError(t, err)
 		samples = append(samples, h)
 		t.Logf("%4.0f s: %d goroutines, %d descriptors, %d KiB", time.Since(began).Seconds(), h.goroutines, h.descriptors, h.memory>>10)
 	}
@@ -88,7 +90,7 @@ func (s *surroundings) busy(t *testing.T, fault string) int {
 	if fault == refused {
 		when = connecting
 	}
-	must(t, s.pods["bare"].begin(fault, when))
+	testutil.NoError(t, s.pods["bare"].begin(fault, when))
 	var clients sync.WaitGroup
 	var mu sync.Mutex
 	requests := 0
@@ -120,7 +122,7 @@ func (s *surroundings) busy(t *testing.T, fault string) int {
 		})
 	}
 	clients.Wait()
-	must(t, s.pods["bare"].over())
+	testutil.NoError(t, s.pods["bare"].over())
 	return requests
 }
 
@@ -135,9 +137,9 @@ func (s *surroundings) changed(t *testing.T, n int) []*discoveryv3.Resource {
 	was, is := `"2s"`, fmt.Sprintf(`"%d.5s"`, 2+n%3) // timeouts of connects, routes and authorization services
 	for _, o := range append(slices.Clone(s.resources.Clusters), s.resources.Listeners...) {
 		text, err := json.Marshal(o)
-		must(t, err)
+		testutil.NoError(t, err)
 		a := &anypb.Any{}
-		must(t, protojson.Unmarshal([]byte(strings.ReplaceAll(string(text), was, is)), a))
+		testutil.NoError(t, protojson.Unmarshal([]byte(strings.ReplaceAll(string(text), was, is)), a))
 		name, _ := o["name"].(string)
 		out = append(out, &discoveryv3.Resource{Name: name, Resource: a})
 	}

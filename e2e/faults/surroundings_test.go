@@ -24,6 +24,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/e2e/lab/ztun"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // configured is what istiod makes of testdata/mesh.yaml.
@@ -77,13 +78,13 @@ type options struct {
 func surround(t *testing.T, o options) *surroundings {
 	t.Helper()
 	ca, err := testmesh.NewCA()
-	must(t, err)
+	testutil.NoError(t, err)
 	network := newNetwork()
 	s := &surroundings{t: t, ca: ca, address: network + ".200:15008", pods: map[string]*relay{}}
 	s.resources = &testmesh.Resources{}
-	must(t, json.Unmarshal([]byte(strings.NewReplacer(append(o.replace, "10.62.0.", network+".", "0.0.0.0", network+".200")...).Replace(configured)), s.resources))
+	testutil.NoError(t, json.Unmarshal([]byte(strings.NewReplacer(append(o.replace, "10.62.0.", network+".", "0.0.0.0", network+".200")...).Replace(configured)), s.resources))
 	s.control, err = testmesh.NewControlPlane(s.resources, nil)
-	must(t, err)
+	testutil.NoError(t, err)
 	t.Cleanup(s.control.Close)
 	s.istiod = s.relayLocal(toAddress(s.control.Address()))
 	s.certs = s.relayLocal(toAddress(listen(t, ca.Serve)))
@@ -97,19 +98,19 @@ func surround(t *testing.T, o options) *surroundings {
 	setup := proxyproc.Setup{RootPEM: ca.RootPEM, Control: s.control, Discovery: s.istiod.addr, Stdout: o.stdout, LogLevel: "info", Env: o.env}
 	if o.asksCA {
 		_, port, err := net.SplitHostPort(s.certs.addr)
-		must(t, err)
+		testutil.NoError(t, err)
 		setup.CA = "localhost:" + port
 	} else {
 		setup.Identity, err = ca.Issue("default", "waypoint")
-		must(t, err)
+		testutil.NoError(t, err)
 	}
 	binary, err := proxyproc.Built(t.Context(), t.TempDir())
-	must(t, err)
+	testutil.NoError(t, err)
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	began := time.Now()
 	s.proxy, err = proxyproc.Waypoint(binary).Start(ctx, setup)
-	must(t, err)
+	testutil.NoError(t, err)
 	if o.before == nil {
 		machine.started(time.Since(began))
 	}
@@ -134,7 +135,7 @@ func newNetwork() string { return fmt.Sprintf("127.%d.%d", 128+os.Getpid()%100, 
 func (s *surroundings) relay(addr string, to func() (net.Conn, error)) *relay {
 	s.t.Helper()
 	r, err := newRelay(addr, to)
-	must(s.t, err)
+	testutil.NoError(s.t, err)
 	s.t.Cleanup(r.close)
 	return r
 }
@@ -143,7 +144,7 @@ func (s *surroundings) relay(addr string, to func() (net.Conn, error)) *relay {
 func (s *surroundings) relayLocal(to func() (net.Conn, error)) *relay {
 	s.t.Helper()
 	ports, err := portalloc.Ports(1)
-	must(s.t, err)
+	testutil.NoError(s.t, err)
 	return s.relay(fmt.Sprint("127.0.0.1:", ports[0]), to)
 }
 
@@ -166,7 +167,7 @@ func (s *surroundings) startPod(name, network, usual string) {
 
 func (s *surroundings) identity(account string) *ztun.Identity {
 	id, err := s.ca.Issue("default", account)
-	must(s.t, err)
+	testutil.NoError(s.t, err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(s.ca.RootPEM)
 	return &ztun.Identity{SPIFFE: id.SPIFFE, Certificate: id.Certificate, Roots: roots}
@@ -196,7 +197,7 @@ func vip(name string) string {
 func listen(t *testing.T, serve func(net.Listener) error) string {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	testutil.NoError(t, err)
 	done := make(chan struct{})
 	go func() { defer close(done); _ = serve(l) }() // ends with the listener
 	t.Cleanup(func() { _ = l.Close(); <-done })

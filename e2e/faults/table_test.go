@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // cell is a row of cells.md.
@@ -26,7 +28,7 @@ const atOnce = 1500 * time.Millisecond
 func readCells(t *testing.T) (cells []cell) {
 	t.Helper()
 	text, err := os.ReadFile("cells.md")
-	must(t, err)
+	testutil.NoError(t, err)
 	known := map[string]int{}
 	for line := range strings.Lines(string(text)) {
 		row := strings.Split(strings.Trim(strings.TrimSpace(line), "|"), "|")

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 const day = 24 * time.Hour
@@ -90,14 +92,14 @@ func TestTwoWeeksOfHistory(t *testing.T) {
 
 	w := newWorkspace(t)
 	w.write("samples.txt", h.String()+"# EOF\n")
-	must(t, w.try("promtool tsdb create-blocks-from openmetrics --max-block-duration=500h samples.txt data", 0))
+	testutil.NoError(t, w.try("promtool tsdb create-blocks-from openmetrics --max-block-duration=500h samples.txt data", 0))
 	// The limit is too low for a whole day, so the slices must be split.
 	w.startPrometheus("", "--query.max-samples=600")
 	w.write("mesh/mesh.yaml", namespace("shop")+service("cart")+service("orders")+service("stock")+service("idle")+serviceEntry)
 	w.write("policies/shop.yaml", "")
 	observe, suggest, ready := guideCommands(t)
-	must(t, w.try(observe, 0, "reading metrics: "))
-	must(t, w.try(suggest, 0))
+	testutil.NoError(t, w.try(observe, 0, "reading metrics: "))
+	testutil.NoError(t, w.try(suggest, 0))
 	w.expect("cat policies/shop.yaml", 0, "allowed but rare", "#   1 request: a call from cluster.local/ns/web/sa/monthly", "kind: ServiceEntry")
 	w.expect(`mkdir enforced && sed '/dry-run/s/true/false/' policies/shop.yaml > enforced/shop.yaml`, 0)
 	w.expect("waypoint authz lint enforced/ mesh/", 0)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 
@@ -36,7 +37,7 @@ func startPod(t *testing.T, w *workspace, name string) *fake.Mesh {
 		AdminAddr: "127.0.0.1:0", StatusAddr: "127.0.0.1:0", HealthAddr: "127.0.0.1:0", PrometheusAddr: "127.0.0.1:0",
 		Logger: slog.New(slog.DiscardHandler),
 	})
-	must(t, a.Listen())
+	testutil.NoError(t, a.Listen())
 	go func() { _ = a.Run(t.Context()) }() // It ends with the test.
 	t.Cleanup(a.Close)
 	w.write("targets.json", fmt.Sprintf(`[{"targets": [%q], "labels": {"namespace": "default", "pod": %q}}]`, a.StatusAddr(), name))
@@ -48,10 +49,10 @@ func call(t *testing.T, m *fake.Mesh, client string) int {
 	c := m.Client(client).HTTP("10.96.0.11:80", false)
 	defer c.CloseIdleConnections()
 	resp, err := c.Get("http://echo-v1/") //nolint:noctx // The client has a timeout.
-	must(t, err)
+	testutil.NoError(t, err)
 	_, err = io.Copy(io.Discard, resp.Body)
-	must(t, err)
-	must(t, resp.Body.Close())
+	testutil.NoError(t, err)
+	testutil.NoError(t, resp.Body.Close())
 	return resp.StatusCode
 }
 
@@ -84,7 +85,7 @@ func TestFromNoPolicyToEnforcement(t *testing.T) {
 	m := startPod(t, w, "waypoint-6d4f-bbbbb")
 	call(t, m, "sleep")
 	observed("sleep")
-	must(t, w.try(suggest, 0))
+	testutil.NoError(t, w.try(suggest, 0))
 	dryRun := w.read("policies/shop.yaml")
 	m.Istiod.Apply(dryRun)
 	// This mesh has no ztunnel, so only the policy for the waypoint can become ready.

@@ -18,6 +18,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestMain(m *testing.M) {
@@ -27,13 +28,6 @@ func TestMain(m *testing.M) {
 	code := m.Run()
 	_ = os.Remove(fake.AccessLog()) // It may not exist.
 	os.Exit(code)
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // A workspace is a user's directory and a Prometheus server.
@@ -46,21 +40,21 @@ type workspace struct {
 func newWorkspace(t *testing.T) *workspace {
 	t.Helper()
 	binary, err := proxyproc.Built(t.Context(), t.TempDir())
-	must(t, err)
+	testutil.NoError(t, err)
 	return &workspace{t: t, dir: t.TempDir(), binary: binary}
 }
 
 func (w *workspace) write(name, text string) {
 	w.t.Helper()
 	path := filepath.Join(w.dir, name)
-	must(w.t, os.MkdirAll(filepath.Dir(path), 0o750))
-	must(w.t, os.WriteFile(path, []byte(text), 0o600))
+	testutil.NoError(w.t, os.MkdirAll(filepath.Dir(path), 0o750))
+	testutil.NoError(w.t, os.WriteFile(path, []byte(text), 0o600))
 }
 
 func (w *workspace) read(name string) string {
 	w.t.Helper()
 	text, err := os.ReadFile(filepath.Join(w.dir, name))
-	must(w.t, err)
+	testutil.NoError(w.t, err)
 	return string(text)
 }
 
@@ -73,7 +67,7 @@ func (w *workspace) run(command string) (output string, code int) {
 	cmd.Dir = w.dir
 	out, err := cmd.CombinedOutput()
 	if exit := (*exec.ExitError)(nil); !errors.As(err, &exit) {
-		must(w.t, err)
+		testutil.NoError(w.t, err)
 	}
 	return string(out), cmd.ProcessState.ExitCode()
 }
@@ -107,13 +101,13 @@ func (w *workspace) startPrometheus(config string, args ...string) {
 	w.write("prometheus.yml", config)
 	var lc net.ListenConfig
 	l, err := lc.Listen(t.Context(), "tcp", "127.0.0.1:0")
-	must(t, errors.Join(err, l.Close()))
+	testutil.NoError(t, errors.Join(err, l.Close()))
 	w.prometheus = "http://" + l.Addr().String()
 	args = append(args, "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--storage.tsdb.retention.time=60d", "--web.listen-address="+l.Addr().String())
 	cmd := exec.CommandContext(t.Context(), "prometheus", args...)
 	var log bytes.Buffer
 	cmd.Dir, cmd.Stderr = w.dir, &log
-	must(t, cmd.Start())
+	testutil.NoError(t, cmd.Start())
 	t.Cleanup(func() {
 		if _ = cmd.Wait(); t.Failed() { // The end of the test has killed it.
 			t.Logf("the end of Prometheus's log:\n%s", log.Bytes()[max(log.Len()-1000, 0):])
@@ -132,7 +126,7 @@ func (w *workspace) startPrometheus(config string, args ...string) {
 func guideCommands(t *testing.T) (observe, suggest, ready string) {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/guides/least-privilege.md")
-	must(t, err)
+	testutil.NoError(t, err)
 	var commands []string
 	for line := range strings.Lines(string(page)) {
 		if strings.HasPrefix(line, "waypoint ") {

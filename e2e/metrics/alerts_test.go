@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/prometheus/promql/parser"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // onlyInTrouble are metrics of the alerts that a healthy waypoint has no series of.
@@ -34,7 +35,7 @@ func TestAlerts(t *testing.T) {
 	p.await(2, time.Now())
 
 	page, err := os.ReadFile("../../docs/guides/alerts.md")
-	must(t, err)
+	testutil.NoError(t, err)
 	groups, errs := rulefmt.ParseFile("../../charts/waypoint/alerts.yaml", false, model.LegacyValidation, parser.NewParser(parser.Options{}), slog.Default())
 	for _, err := range errs {
 		t.Fatal(err)

@@ -10,6 +10,7 @@ import (
 	"istio.io/istio/pkg/test"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // With AMBIENT_ENABLE_BAGGAGE istiod asks for the header baggage: a client that workload discovery does not know is who its ztunnel says,
@@ -61,8 +62,8 @@ spec:
   trafficPolicy: {tls: {mode: SIMPLE, sni: app.example, insecureSkipVerify: true}}
 `})
 	resp, err := m.Client("sleep").HTTP("10.96.0.11:80", false).Get("http://echo-v1/")
-	must(t, err)
-	must(t, resp.Body.Close())
+	testutil.NoError(t, err)
+	testutil.NoError(t, resp.Body.Close())
 	if resp.StatusCode != http.StatusOK || resp.Header.Get("X-Tls") != "app.example" {
 		t.Fatalf("status %d, TLS for %q", resp.StatusCode, resp.Header.Get("X-Tls"))
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // changes are made while requests are under way; none of them concerns istio_requests_total of echo-v1.
@@ -52,10 +53,10 @@ func TestCountsSurviveChanges(t *testing.T) {
 	request := func() {
 		t.Helper()
 		resp, err := client.Get(fmt.Sprintf("http://echo-v1/%d", sent))
-		must(t, err)
+		testutil.NoError(t, err)
 		_, err = io.Copy(io.Discard, resp.Body)
-		must(t, err)
-		must(t, resp.Body.Close())
+		testutil.NoError(t, err)
+		testutil.NoError(t, resp.Body.Close())
 		sent++
 	}
 	counted := func() error {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // definitions are metrics of a user's own. No other resource than an EnvoyFilter brings them to a waypoint.
@@ -36,10 +37,10 @@ spec:
 func TestDefinitions(t *testing.T) {
 	m := fake.Start(t, fake.Options{Manifests: definitions})
 	resp, err := m.Client("sleep").HTTP("10.96.0.11:80", false).Get("http://echo-v1/")
-	must(t, err)
+	testutil.NoError(t, err)
 	_, err = io.Copy(io.Discard, resp.Body)
-	must(t, err)
-	must(t, resp.Body.Close())
+	testutil.NoError(t, err)
+	testutil.NoError(t, resp.Body.Close())
 	fake.Eventually(t, "the metric is there", func() error {
 		if text := registry(t, m); !strings.Contains(text, "# TYPE istio_errors counter\nistio_errors{caller=\"sleep\"} 0\n") {
 			return fmt.Errorf("not in\n%s", text)

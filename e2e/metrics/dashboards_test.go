@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/prometheus/promql/parser"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // dashboard is what a Grafana dashboard has that concerns us.
@@ -45,7 +46,7 @@ type question struct{ panel, expr string }
 func readDashboard(t *testing.T, b []byte) (title string, questions []question) {
 	t.Helper()
 	var d dashboard
-	must(t, json.Unmarshal(b, &d))
+	testutil.NoError(t, json.Unmarshal(b, &d))
 	var walk func([]panel)
 	walk = func(list []panel) {
 		for _, p := range list {
@@ -170,7 +171,7 @@ func TestIstioDashboards(t *testing.T) {
 		"istio-performance-dashboard.json": 1, "pilot-dashboard.gen.json": 1, "istio-extension-dashboard.json": 0, "ztunnel-dashboard.gen.json": 0}
 	dir := filepath.Join(istioDir(t), "manifests/addons/dashboards")
 	files, err := filepath.Glob(dir + "/*.json")
-	must(t, err)
+	testutil.NoError(t, err)
 	for _, file := range files {
 		name := filepath.Base(file)
 		if strings.HasPrefix(name, "jsonnetfile") {
@@ -181,13 +182,13 @@ func TestIstioDashboards(t *testing.T) {
 		}
 		t.Run(name, func(t *testing.T) {
 			b, err := os.ReadFile(file) //nolint:gosec // Istio's source
-			must(t, err)
+			testutil.NoError(t, err)
 			_, questions := readDashboard(t, b)
 			answered, others := 0, map[string]int{}
 			for _, q := range questions {
 				expr := fill(q.expr)
 				why, err := notOurs(expr)
-				must(t, err)
+				testutil.NoError(t, err)
 				got := len(p.series(expr))
 				switch {
 				case why != "":

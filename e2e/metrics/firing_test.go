@@ -27,6 +27,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
@@ -90,11 +91,11 @@ extensionProviders:
 - name: full
   envoyFileAccessLog: {path: /dev/full}`})
 	ca, err := testmesh.NewCA() // another one than the mesh's
-	must(t, err)
+	testutil.NoError(t, err)
 	stranger, err := ca.Issue("default", "waypoint")
-	must(t, err)
+	testutil.NoError(t, err)
 	withCertificate := identity.NewStore(identity.StoreOptions{})
-	must(t, errors.Join(withCertificate.SetWorkload(stranger.CertPEM, stranger.KeyPEM), withCertificate.SetAnchors(ca.RootPEM)))
+	testutil.NoError(t, errors.Join(withCertificate.SetWorkload(stranger.CertPEM, stranger.KeyPEM), withCertificate.SetAnchors(ca.RootPEM)))
 	listen := func(netip.AddrPort) (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") }
 	pods := map[string]*waypoint.Server{"main": m.Server}
 	withFewFiles(t, func() { pods["without-files"] = another(t, m, withCertificate, listen) }) // the others could not connect meanwhile
@@ -157,7 +158,7 @@ func another(t *testing.T, m *fake.Mesh, store *identity.Store, listen func(neti
 	s, err := waypoint.New(waypoint.Config{
 		Node: m.Server.Node(), XDS: xdsclient.Config{Target: m.Istiod.Addr, Plaintext: true}, Secrets: store, Listen: listen, Logger: slog.New(slog.DiscardHandler),
 	})
-	must(t, err)
+	testutil.NoError(t, err)
 	return s
 }
 
@@ -165,11 +166,11 @@ func another(t *testing.T, m *fake.Mesh, store *identity.Store, listen func(neti
 func withFewFiles(t *testing.T, f func()) {
 	t.Helper()
 	var limit syscall.Rlimit
-	must(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
+	testutil.NoError(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
 	few := limit
 	few.Cur = 12
-	must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &few))
-	defer func() { must(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit)) }()
+	testutil.NoError(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &few))
+	defer func() { testutil.NoError(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit)) }()
 	f()
 }
 
@@ -184,7 +185,7 @@ func has(t *testing.T, s *waypoint.Server, line string) error {
 func scrapeText(t *testing.T, s *waypoint.Server) string {
 	t.Helper()
 	var b strings.Builder
-	must(t, s.Registry().WriteProxy(&b))
+	testutil.NoError(t, s.Registry().WriteProxy(&b))
 	return b.String()
 }
 
@@ -194,14 +195,14 @@ func scrapeAll(t *testing.T, pods map[string]*waypoint.Server) map[string]sample
 	all := map[string]sample{}
 	for pod, s := range pods {
 		p, err := textparse.New([]byte(scrapeText(t, s)), "text/plain", nil, textparse.ParserOptions{})
-		must(t, err)
+		testutil.NoError(t, err)
 		kind := model.MetricTypeUnknown
 		for {
 			entry, err := p.Next()
 			if errors.Is(err, io.EOF) {
 				break
 			}
-			must(t, err)
+			testutil.NoError(t, err)
 			switch entry {
 			case textparse.EntryType:
 				_, kind = p.Type()
@@ -227,8 +228,8 @@ type sample struct {
 func goOn(t *testing.T, before, after map[string]sample) map[string]bool {
 	t.Helper()
 	db, err := tsdb.Open(t.TempDir(), slog.New(slog.DiscardHandler), nil, tsdb.DefaultOptions(), nil)
-	must(t, err)
-	defer func() { must(t, db.Close()) }()
+	testutil.NoError(t, err)
+	defer func() { testutil.NoError(t, db.Close()) }()
 	engine := promql.NewEngine(promql.EngineOpts{MaxSamples: 50e6, Timeout: time.Minute, LookbackDelta: 5 * time.Minute})
 	manager := rules.NewManager(&rules.ManagerOptions{
 		QueryFunc: rules.EngineQueryFunc(engine, db), NotifyFunc: func(context.Context, string, ...*rules.Alert) {}, Context: t.Context(), AppendableV2: db, Queryable: db,
@@ -236,7 +237,7 @@ func goOn(t *testing.T, before, after map[string]sample) map[string]bool {
 	})
 	const interval = 15 * time.Second
 	groups, errs := manager.LoadGroups(interval, labels.EmptyLabels(), "", nil, false, "../../charts/waypoint/alerts.yaml")
-	must(t, errors.Join(errs...))
+	testutil.NoError(t, errors.Join(errs...))
 	start := time.Now().Add(-12 * time.Minute)
 	firing := map[string]bool{}
 	for step := range 48 {
@@ -250,9 +251,9 @@ func goOn(t *testing.T, before, after map[string]sample) map[string]bool {
 				v += (time.Duration(step) * interval).Seconds()
 			}
 			_, err := app.Append(storage.SeriesRef(0), s.labels, at.UnixMilli(), v)
-			must(t, err)
+			testutil.NoError(t, err)
 		}
-		must(t, app.Commit())
+		testutil.NoError(t, app.Commit())
 		for _, g := range groups {
 			g.Eval(t.Context(), at)
 			for _, r := range g.AlertingRules() {

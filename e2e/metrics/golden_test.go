@@ -12,6 +12,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // traffic carries out testdata/traffic.txt and then a request of a pod that workload discovery does not know (any more).
@@ -57,7 +58,7 @@ func requestsIn(t *testing.T, m *fake.Mesh) uint64 {
 func registry(t *testing.T, m *fake.Mesh) string {
 	t.Helper()
 	var b strings.Builder
-	must(t, m.Server.Registry().WriteProxy(&b))
+	testutil.NoError(t, m.Server.Registry().WriteProxy(&b))
 	return b.String()
 }
 
@@ -89,10 +90,10 @@ func golden(t *testing.T, families map[string]*dto.MetricFamily) {
 	goldenOthers(&b, families)
 	const file = "testdata/metrics.txt"
 	if *update {
-		must(t, os.WriteFile(file, []byte(b.String()), 0o600))
+		testutil.NoError(t, os.WriteFile(file, []byte(b.String()), 0o600))
 	}
 	want, err := os.ReadFile(file)
-	must(t, err)
+	testutil.NoError(t, err)
 	if got := b.String(); got != string(want) {
 		t.Errorf("not as %s (-want +got):\n%s", file, lineDiff(string(want), got))
 	}

@@ -6,13 +6,15 @@ import (
 	"os/exec"
 	"sync"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // istioDir is the source of the Istio that this module is pinned to, in the module cache. It is fetched if it is not there.
 func istioDir(t *testing.T) string {
 	t.Helper()
 	dir, err := istioSource()
-	must(t, err)
+	testutil.NoError(t, err)
 	return dir
 }
 

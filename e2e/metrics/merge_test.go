@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // Telemetry resources of all levels, the later ones with more right: the mesh's, the namespace's, the gateway's. istiod merges them.
@@ -78,10 +79,10 @@ spec:
 func TestMergedTelemetry(t *testing.T) {
 	m := fake.Start(t, fake.Options{Manifests: mergedTelemetry})
 	resp, err := m.Client("sleep").HTTP("10.96.0.12:80", false).Get("http://echo-v2/")
-	must(t, err)
+	testutil.NoError(t, err)
 	_, err = io.Copy(io.Discard, resp.Body)
-	must(t, err)
-	must(t, resp.Body.Close())
+	testutil.NoError(t, err)
+	testutil.NoError(t, resp.Body.Close())
 	fake.Eventually(t, "the request is counted", func() error {
 		if len(parse(t, registry(t, m))["istio_requests_total"].GetMetric()) == 0 {
 			return fmt.Errorf("no series")

@@ -16,6 +16,7 @@ import (
 	"github.com/prometheus/prometheus/model/textparse"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 
@@ -35,19 +36,19 @@ func statsURLs(a *admin.Server) map[string]string {
 func ask(t *testing.T, url, accept string) (samples map[string]float64, exemplars []string) {
 	t.Helper()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil)
-	must(t, err)
+	testutil.NoError(t, err)
 	req.Header.Set("Accept", accept)
 	resp, err := http.DefaultClient.Do(req) //nolint:gosec // a test's own port
-	must(t, err)
+	testutil.NoError(t, err)
 	body, err := io.ReadAll(resp.Body)
-	must(t, err)
-	must(t, resp.Body.Close())
+	testutil.NoError(t, err)
+	testutil.NoError(t, resp.Body.Close())
 	kind := resp.Header.Get("Content-Type")
 	if want, _, _ := strings.Cut(accept, ";"); !strings.HasPrefix(kind, want) {
 		t.Fatalf("%s is answered with %s", accept, kind)
 	}
 	p, err := textparse.New(body, kind, nil, textparse.ParserOptions{})
-	must(t, err)
+	testutil.NoError(t, err)
 	samples = map[string]float64{}
 	for {
 		entry, err := p.Next()
@@ -146,13 +147,13 @@ func TestExemplars(t *testing.T) {
 	const trace = "0af7651916cd43dd8448eb211c80319c"
 	for _, address := range []string{"10.96.0.11:80", "10.96.0.12:80"} { // requests to the second are not traced
 		req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://echo/", nil)
-		must(t, err)
+		testutil.NoError(t, err)
 		req.Header.Set("b3", trace+"-b7ad6b7169203331-1")
 		resp, err := m.Client("sleep").HTTP(address, false).Do(req)
-		must(t, err)
+		testutil.NoError(t, err)
 		_, err = io.Copy(io.Discard, resp.Body)
-		must(t, err)
-		must(t, resp.Body.Close())
+		testutil.NoError(t, err)
+		testutil.NoError(t, resp.Body.Close())
 	}
 	want := []string{`istio_request_duration_milliseconds_bucket of echo-v1 {trace_id="` + trace + `"}`}
 	for port, url := range statsURLs(ports(t, m)) {

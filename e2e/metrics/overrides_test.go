@@ -12,6 +12,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // Telemetry resources as a user writes them, for the whole mesh and for single services.
@@ -143,10 +144,10 @@ func TestTelemetryOverrides(t *testing.T) {
 	request := func(address, url string) {
 		t.Helper()
 		resp, err := c.HTTP(address, false).Get(url)
-		must(t, err)
+		testutil.NoError(t, err)
 		_, err = io.Copy(io.Discard, resp.Body)
-		must(t, err)
-		must(t, resp.Body.Close())
+		testutil.NoError(t, err)
+		testutil.NoError(t, resp.Body.Close())
 	}
 	request("10.96.0.11:80", "http://shop.example/a/b?c=d")
 	request("10.96.0.12:80", "http://echo-v2/")
@@ -202,13 +203,13 @@ func TestTelemetryOverrides(t *testing.T) {
 // The bytes of a session that stays open are reported at the interval that is asked for.
 func overridesTCP(t *testing.T, m *fake.Mesh) {
 	conn, err := m.Client("sleep").Tunnel(t.Context(), "10.96.0.12:90")
-	must(t, err)
+	testutil.NoError(t, err)
 	defer func() { _ = conn.Close() }()
 	opened := time.Now()
 	_, err = io.WriteString(conn, "0123456789")
-	must(t, err)
+	testutil.NoError(t, err)
 	_, err = io.ReadFull(conn, make([]byte, len("echo-v2:0123456789")))
-	must(t, err)
+	testutil.NoError(t, err)
 	var families map[string]*dto.MetricFamily
 	fake.Eventually(t, "bytes of the open session", func() error {
 		families = parse(t, registry(t, m))

@@ -14,6 +14,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/charts"
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // mayBeSilent are metrics of our dashboard that a healthy waypoint under this test's traffic has no series of, with the reason.
@@ -40,7 +41,7 @@ func TestOwnDashboard(t *testing.T) {
 	p.await(2, time.Now())
 
 	file, err := fs.ReadFile(charts.Waypoint(), "dashboards/waypoint.json")
-	must(t, err)
+	testutil.NoError(t, err)
 	var d struct {
 		Panels []struct {
 			Title   string
@@ -50,7 +51,7 @@ func TestOwnDashboard(t *testing.T) {
 			List []struct{ Name, Type, Definition string }
 		}
 	}
-	must(t, json.Unmarshal(file, &d))
+	testutil.NoError(t, json.Unmarshal(file, &d))
 	variables := regexp.MustCompile(`\$(\w+)`)
 	known := map[string]string{"$__rate_interval": "1m"}
 	for _, v := range d.Templating.List {

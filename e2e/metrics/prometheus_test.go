@@ -29,6 +29,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/charts"
 	"github.com/gowaypoint/gowaypoint/e2e/chart"
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 
@@ -68,8 +69,8 @@ func startPrometheus(t *testing.T, a *admin.Server, jobs ...string) *server {
 	s := &server{t: t, jobs: jobs, started: time.Now()}
 	var err error
 	s.db, err = tsdb.Open(t.TempDir(), slog.New(slog.DiscardHandler), nil, tsdb.DefaultOptions(), nil)
-	must(t, err)
-	t.Cleanup(func() { must(t, s.db.Close()) })
+	testutil.NoError(t, err)
+	t.Cleanup(func() { testutil.NoError(t, s.db.Close()) })
 	s.engine = promql.NewEngine(promql.EngineOpts{MaxSamples: 50e6, Timeout: time.Minute, LookbackDelta: 5 * time.Minute, EnableAtModifier: true, EnableNegativeOffset: true})
 	dial := func(ctx context.Context, network, address string) (net.Conn, error) {
 		real := map[string]net.Addr{podIP + ":15020": a.StatusAddr(), podIP + ":15090": a.PrometheusAddr()}[address]
@@ -83,8 +84,8 @@ func startPrometheus(t *testing.T, a *admin.Server, jobs ...string) *server {
 		DiscoveryReloadInterval: model.Duration(10 * time.Millisecond),
 		HTTPClientOptions:       []commonconfig.HTTPClientOption{commonconfig.WithDialContextFunc(dial), commonconfig.WithKeepAlivesDisabled()},
 	}, slog.New(slog.DiscardHandler), nil, s.db, nil, prometheus.NewRegistry())
-	must(t, err)
-	must(t, s.scraper.ApplyConfig(scrapeConfig(t, jobs)))
+	testutil.NoError(t, err)
+	testutil.NoError(t, s.scraper.ApplyConfig(scrapeConfig(t, jobs)))
 	found := make(chan map[string][]*targetgroup.Group, 1)
 	groups := map[string][]*targetgroup.Group{}
 	for _, job := range jobs {
@@ -101,16 +102,16 @@ func startPrometheus(t *testing.T, a *admin.Server, jobs ...string) *server {
 func scrapeConfig(t *testing.T, jobs []string) *config.Config {
 	t.Helper()
 	raw, err := os.ReadFile(filepath.Join(istioDir(t), "samples/addons/prometheus.yaml"))
-	must(t, err)
+	testutil.NoError(t, err)
 	var addon map[string]any
 	for _, doc := range strings.Split(string(raw), "\n---") {
 		var c corev1.ConfigMap
 		if yaml.Unmarshal([]byte(doc), &c) == nil && c.Kind == "ConfigMap" && c.Data["prometheus.yml"] != "" {
-			must(t, yaml.Unmarshal([]byte(c.Data["prometheus.yml"]), &addon))
+			testutil.NoError(t, yaml.Unmarshal([]byte(c.Data["prometheus.yml"]), &addon))
 		}
 	}
 	var more map[string]any
-	must(t, yaml.Unmarshal([]byte(portJob), &more))
+	testutil.NoError(t, yaml.Unmarshal([]byte(portJob), &more))
 	var keep []any
 	for _, j := range append(addon["scrape_configs"].([]any), more) {
 		job := j.(map[string]any)
@@ -125,9 +126,9 @@ func scrapeConfig(t *testing.T, jobs []string) *config.Config {
 	text, err := yaml.Marshal(map[string]any{
 		"global": map[string]any{"scrape_interval": interval.String(), "scrape_timeout": interval.String()}, "scrape_configs": keep,
 	})
-	must(t, err)
+	testutil.NoError(t, err)
 	c, err := config.Load(string(text), slog.New(slog.DiscardHandler))
-	must(t, err)
+	testutil.NoError(t, err)
 	return c
 }
 
@@ -135,9 +136,9 @@ func scrapeConfig(t *testing.T, jobs []string) *config.Config {
 func discovered(t *testing.T) *targetgroup.Group {
 	t.Helper()
 	rendered, err := chart.Render(t.Context(), charts.Waypoint(), "waypoint", "default", "")
-	must(t, err)
+	testutil.NoError(t, err)
 	objects, err := chart.Decode(rendered.Manifests)
-	must(t, err)
+	testutil.NoError(t, err)
 	pod := objects.Deployments["default/waypoint"].Spec.Template
 	g := &targetgroup.Group{Source: "pod/default/waypoint", Labels: model.LabelSet{
 		"__meta_kubernetes_namespace": "default", "__meta_kubernetes_pod_name": "waypoint-abc", "__meta_kubernetes_pod_ip": podIP,
@@ -199,9 +200,9 @@ func (s *server) await(n int, since time.Time) {
 func (s *server) samples(metric string) promql.Matrix {
 	s.t.Helper()
 	q, err := s.engine.NewInstantQuery(s.t.Context(), s.db, nil, metric+"[1h]", time.Now())
-	must(s.t, err)
+	testutil.NoError(s.t, err)
 	m, err := q.Exec(s.t.Context()).Matrix()
-	must(s.t, err)
+	testutil.NoError(s.t, err)
 	return m
 }
 

@@ -19,6 +19,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
 )
 
@@ -40,7 +41,7 @@ func ports(t *testing.T, m *fake.Mesh) *admin.Server {
 		AdminAddr: "127.0.0.1:0", StatusAddr: "127.0.0.1:0", HealthAddr: "127.0.0.1:0", PrometheusAddr: "127.0.0.1:0",
 		Logger: slog.New(slog.DiscardHandler),
 	})
-	must(t, a.Listen())
+	testutil.NoError(t, a.Listen())
 	go func() { _ = a.Run(t.Context()) }() // ends with the test
 	t.Cleanup(a.Close)
 	get(t, "http://"+a.HealthAddr().String()+"/healthz/ready") // as the kubelet does
@@ -50,10 +51,10 @@ func ports(t *testing.T, m *fake.Mesh) *admin.Server {
 func get(t *testing.T, url string) string {
 	t.Helper()
 	resp, err := http.Get(url) //nolint:gosec,noctx // a test's own port
-	must(t, err)
+	testutil.NoError(t, err)
 	defer func() { _ = resp.Body.Close() }()
 	b, err := io.ReadAll(resp.Body)
-	must(t, err)
+	testutil.NoError(t, err)
 	if resp.StatusCode != http.StatusOK {
 		t.Fatalf("%s: %s", url, resp.Status)
 	}
@@ -71,7 +72,7 @@ func parse(t *testing.T, text string) map[string]*dto.MetricFamily {
 	t.Helper()
 	parser := expfmt.NewTextParser(model.LegacyValidation)
 	families, err := parser.TextToMetricFamilies(strings.NewReader(text))
-	must(t, err)
+	testutil.NoError(t, err)
 	return families
 }
 
@@ -86,13 +87,6 @@ func istioFamilies(families map[string]*dto.MetricFamily) (names []string) {
 	return names
 }
 
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // askAsStranger has a pod ask that workload discovery does not know any more.
 func askAsStranger(t *testing.T, m *fake.Mesh, from *fake.Pod, service, authority string) {
 	t.Helper()
@@ -105,9 +99,9 @@ func askAsStranger(t *testing.T, m *fake.Mesh, from *fake.Pod, service, authorit
 		return nil
 	})
 	resp, err := from.HTTP(authority, false).Get("http://" + service + "/")
-	must(t, err)
+	testutil.NoError(t, err)
 	_, err = io.Copy(io.Discard, resp.Body)
-	must(t, errors.Join(err, resp.Body.Close()))
+	testutil.NoError(t, errors.Join(err, resp.Body.Close()))
 	if resp.StatusCode != http.StatusOK {
 		t.Fatal(resp.Status)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 const streams = `
@@ -31,7 +32,7 @@ func TestMessagesOfAnOpenStream(t *testing.T) {
 	m := fake.Start(t, fake.Options{Manifests: streams})
 	r, w := io.Pipe()
 	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://echo-grpc/echo.Echo/Collect", r)
-	must(t, err)
+	testutil.NoError(t, err)
 	req.Header.Set("Content-Type", "application/grpc")
 	done := make(chan error, 1)
 	client := m.Client("sleep").HTTP("10.96.0.34:82", true)
@@ -55,7 +56,7 @@ func TestMessagesOfAnOpenStream(t *testing.T) {
 		})
 	}
 	_, err = io.WriteString(w, "\x00\x00\x00\x00\x02hi\x00\x00\x00\x00\x01!")
-	must(t, err)
+	testutil.NoError(t, err)
 	count(2)
 	select {
 	case err := <-done:
@@ -63,8 +64,8 @@ func TestMessagesOfAnOpenStream(t *testing.T) {
 	default:
 	}
 	_, err = io.WriteString(w, "\x00\x00\x00\x00\x00")
-	must(t, err)
-	must(t, w.Close())
-	must(t, <-done)
+	testutil.NoError(t, err)
+	testutil.NoError(t, w.Close())
+	testutil.NoError(t, <-done)
 	count(3)
 }

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // flood is an attack that is a step repeated for as long as the proxy lets it.
@@ -125,7 +126,7 @@ func TestFloods(t *testing.T) {
 	}))
 	other := bystander(t, n)
 	before, err := proxyproc.CPU(n.proxy.PID())
-	must(t, err)
+	testutil.NoError(t, err)
 	// A relay from TCP would drop the GOAWAY that it has not passed on when the tunnel is reset, as it is for who floods on.
 	places, h := attackers(n), n.hboneConn()
 	places["tunnel"] = func() (net.Conn, error) { return n.tunnel(h) }
@@ -133,7 +134,7 @@ func TestFloods(t *testing.T) {
 		for _, a := range floods {
 			t.Run(where+"/"+a.name, func(t *testing.T) {
 				c, err := dial()
-				must(t, err)
+				testutil.NoError(t, err)
 				this := number.Add(1)
 				sent, answers, away := attack(t, c, a, this)
 				if answers > 4000 {
@@ -158,7 +159,7 @@ func TestFloods(t *testing.T) {
 	}
 	other(t)
 	after, err := proxyproc.CPU(n.proxy.PID())
-	must(t, err)
+	testutil.NoError(t, err)
 	attacks := 2 * len(floods)
 	t.Logf("CPU per attacking connection, with the other client's: %v", (after-before)/time.Duration(attacks))
 	// Processor time, not time: another's load does not count. What an attacker costs is a few thousand frames.
@@ -195,7 +196,7 @@ func attack(t *testing.T, c net.Conn, a flood, number int64) (sent, answers int,
 	if a.first != nil {
 		err = errors.Join(err, a.first(f))
 	}
-	must(t, err)
+	testutil.NoError(t, err)
 	for ; sent < steps; sent++ {
 		if err := a.step(f, uint32(sent)); err != nil {
 			break // the connection has ended
@@ -243,7 +244,7 @@ func untilPong(t *testing.T, f *http2.Framer, each func(http2.Frame)) {
 	t.Helper()
 	for {
 		frame, err := f.ReadFrame()
-		must(t, err)
+		testutil.NoError(t, err)
 		switch frame := frame.(type) {
 		case *http2.GoAwayFrame:
 			t.Fatalf("GOAWAY %v %q", frame.ErrCode, frame.DebugData())
@@ -261,7 +262,7 @@ func untilPong(t *testing.T, f *http2.Framer, each func(http2.Frame)) {
 func bystander(t *testing.T, n *node) (stop func(*testing.T)) {
 	t.Helper()
 	tunnel, err := n.tunnel(n.hboneConn())
-	must(t, err)
+	testutil.NoError(t, err)
 	end, done := make(chan struct{}), make(chan error, 1)
 	requests := 0
 	go func() {
@@ -322,18 +323,18 @@ func TestHugeHeaderLists(t *testing.T) {
 		for name, block := range cases {
 			t.Run(where+"/"+name, func(t *testing.T) {
 				c, err := dial()
-				must(t, err)
+				testutil.NoError(t, err)
 				defer func() { _ = c.Close() }() // it is over
 				_ = c.SetDeadline(time.Now().Add(patience))
 				f := http2.NewFramer(c, c)
 				_, err = io.WriteString(c, http2.ClientPreface)
-				must(t, errors.Join(err, f.WriteSettings()))
+				testutil.NoError(t, errors.Join(err, f.WriteSettings()))
 				const times = 20
 				for i := range uint32(times) {
 					first := block[:min(len(block), 16<<10)]
-					must(t, f.WriteHeaders(http2.HeadersFrameParam{StreamID: 2*i + 1, EndStream: true, BlockFragment: first, EndHeaders: len(first) == len(block)}))
+					testutil.NoError(t, f.WriteHeaders(http2.HeadersFrameParam{StreamID: 2*i + 1, EndStream: true, BlockFragment: first, EndHeaders: len(first) == len(block)}))
 					if rest := block[len(first):]; len(rest) > 0 {
-						must(t, f.WriteContinuation(2*i+1, true, rest))
+						testutil.NoError(t, f.WriteContinuation(2*i+1, true, rest))
 					}
 				}
 				answers := 0
@@ -351,10 +352,10 @@ func TestHugeHeaderLists(t *testing.T) {
 					}
 					if h, ok := frame.(*http2.HeadersFrame); ok {
 						_, err := decoder.Write(h.HeaderBlockFragment())
-						must(t, err)
+						testutil.NoError(t, err)
 					}
 				}
-				must(t, f.WritePing(false, [8]byte{1}))
+				testutil.NoError(t, f.WritePing(false, [8]byte{1}))
 				untilPong(t, f, func(http2.Frame) {})
 			})
 		}
@@ -389,10 +390,10 @@ func repeat(name, value string, n int) (pairs []string) {
 func peakMemory(t *testing.T, n *node) int64 {
 	t.Helper()
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.proxy.PID()))
-	must(t, err)
+	testutil.NoError(t, err)
 	_, rest, _ := strings.Cut(string(text), "VmHWM:")
 	kib, err := strconv.ParseInt(strings.Fields(rest)[0], 10, 64)
-	must(t, err)
+	testutil.NoError(t, err)
 	return kib << 10
 }
 
@@ -414,7 +415,7 @@ func TestEndlessHeads(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, err := net.Dial("tcp", addr)
-			must(t, err)
+			testutil.NoError(t, err)
 			defer func() { _ = c.Close() }() // it is over
 			_ = c.SetDeadline(time.Now().Add(patience))
 			ended := make(chan string, 1)
@@ -428,7 +429,7 @@ func TestEndlessHeads(t *testing.T) {
 				ended <- resp.Status
 			}()
 			_, err = io.WriteString(c, head.first)
-			must(t, err)
+			testutil.NoError(t, err)
 			const limit = 16 << 20 // socket buffers and a stream's window hold much less
 			sent := 0
 			for ; sent < limit && err == nil && len(ended) == 0; sent += len(head.then) {
@@ -457,9 +458,9 @@ func TestHalfOpenRequests(t *testing.T) {
 	head := "GET / HTTP/1.1\r\nHost: a\r\n" + strings.Repeat("X: "+strings.Repeat("a", 1021)+"\r\n", size/1026)
 	for range 100 {
 		tunnel, err := n.tunnel(h)
-		must(t, err)
+		testutil.NoError(t, err)
 		_, err = io.WriteString(tunnel, head)
-		must(t, err)
+		testutil.NoError(t, err)
 	}
 	time.Sleep(200 * time.Millisecond) // the bystander's turn
 	other(t)
@@ -482,7 +483,7 @@ func TestSilentConnections(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c, err := dial()
-			must(t, err)
+			testutil.NoError(t, err)
 			defer func() { _ = c.Close() }() // it is over
 			_ = c.SetReadDeadline(time.Now().Add(30 * time.Second))
 			if _, err := io.Copy(io.Discard, c); errors.Is(err, os.ErrDeadlineExceeded) {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // answers has what a pod answers to "GET @", or to another method that a line "< METHOD" names. The pod keeps its connection, unless a line
@@ -40,13 +41,13 @@ func (x *table) ask(t *testing.T, s proxyproc.Subject, network string, column fu
 		var got []string
 		for _, path := range []string{casePath(i), "/next"} {
 			far, err := n.socket(h)
-			must(t, err)
+			testutil.NoError(t, err)
 			method := http.MethodGet
 			if _, named, ok := strings.Cut(c.prose, "\n< "); ok && path != "/next" {
 				method, _, _ = strings.Cut(named, "\n")
 			}
 			_, err = fmt.Fprintf(far, "%s %s HTTP/1.1\r\nHost: a\r\n\r\n", method, path)
-			must(t, err)
+			testutil.NoError(t, err)
 			for _, l := range heard(far, method) {
 				if path == "/next" {
 					l = "next: " + l

@@ -18,6 +18,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
@@ -45,7 +46,7 @@ func TestMemoryOfCrowds(t *testing.T) {
 			n := startPort(t, ours(t), fmt.Sprint("127.11.", 70+i), of.port, leanPod(t), withoutPolicy, "GOMEMLIMIT=64MiB")
 			memory := watchMemory(t, n)
 			other := n.otherClient(t)
-			must(t, of.come(n))
+			testutil.NoError(t, of.come(n))
 			time.Sleep(3 * time.Second) // as it is from now on
 			asked, failed, worst := other()
 			t.Logf("the other client asked %d times, the slowest answer took %v; %d times it got none", asked, worst, len(failed))
@@ -63,7 +64,7 @@ func TestMemoryOfCrowds(t *testing.T) {
 func (n *node) otherClient(t *testing.T) (stop func() (asked int, failed []error, worst time.Duration)) {
 	t.Helper()
 	id, err := n.ca.Issue("default", "other")
-	must(t, err)
+	testutil.NoError(t, err)
 	from := &net.TCPAddr{IP: n.config.Pod.Next().Next().AsSlice()}
 	config := id.TLS("")
 	one := func(h *hbonepeer.Conn) error {
@@ -207,7 +208,7 @@ func askNobody(c message.Conn) {
 func leanPod(t *testing.T) func(string, *tls.Config) {
 	return func(addr string, config *tls.Config) {
 		l, err := net.Listen("tcp", addr)
-		must(t, err)
+		testutil.NoError(t, err)
 		a := &hbone.Acceptor{
 			TLS: func() (*tls.Config, error) { return config, nil },
 			H2:  func() h2.Options { return h2.Options{Limits: h2.Limits{ResetBurst: 1 << 30}} }, // as ztunnel: it takes any number

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/net/http2"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // tooEarly is how long a pod waits for what must not come.
@@ -59,14 +60,14 @@ func TestEarlyDataOfAnUpgrade(t *testing.T) {
 				}
 			})
 			c, err := n.tunnel(n.hboneConn())
-			must(t, err)
+			testutil.NoError(t, err)
 			_, err = io.WriteString(c, "GET /upgrade HTTP/1.1\r\nHost: helloworld\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n"+smuggled)
-			must(t, err)
+			testutil.NoError(t, err)
 			if g := <-got; g != tc.then {
 				t.Errorf("the pod has got %q, want %q", g, tc.then)
 			}
 			resp, err := http.ReadResponse(bufio.NewReader(c), nil)
-			must(t, err)
+			testutil.NoError(t, err)
 			_ = resp.Body.Close() // the status is all that counts
 			if want := tc.answer[9:12]; resp.Status[:3] != want {
 				t.Errorf("status %s, want %s", resp.Status, want)
@@ -92,8 +93,8 @@ func TestEarlyDataOfAConnect(t *testing.T) {
 		})
 	}, withoutPolicy)
 	c, err := n.tunnel(n.hboneConn())
-	must(t, err)
-	must(t, ask(c))
+	testutil.NoError(t, err)
+	testutil.NoError(t, ask(c))
 	if early.Load() > 0 || tunnels.Load() == 0 {
 		t.Errorf("%d of %d tunnels had bytes before the pod's answer", early.Load(), tunnels.Load())
 	}
@@ -108,18 +109,18 @@ func TestHugeTrailers(t *testing.T) {
 	for where, dial := range attackers(n) {
 		t.Run(where, func(t *testing.T) {
 			c, err := dial()
-			must(t, err)
+			testutil.NoError(t, err)
 			defer func() { _ = c.Close() }() // it is over
 			_ = c.SetDeadline(time.Now().Add(patience))
 			f := http2.NewFramer(c, c)
 			_, err = io.WriteString(c, http2.ClientPreface)
-			must(t, errors.Join(err, f.WriteSettings()))
+			testutil.NoError(t, errors.Join(err, f.WriteSettings()))
 			const times = 20
 			block := manyReferences("x")
 			for i := range uint32(times) {
-				must(t, errors.Join(request(f, 2*i+1, "/wait"), f.WriteHeaders(http2.HeadersFrameParam{StreamID: 2*i + 1, EndStream: true, EndHeaders: true, BlockFragment: block})))
+				testutil.NoError(t, errors.Join(request(f, 2*i+1, "/wait"), f.WriteHeaders(http2.HeadersFrameParam{StreamID: 2*i + 1, EndStream: true, EndHeaders: true, BlockFragment: block})))
 			}
-			must(t, f.WritePing(false, [8]byte{1}))
+			testutil.NoError(t, f.WritePing(false, [8]byte{1}))
 			resets := 0
 			untilPong(t, f, func(frame http2.Frame) {
 				if _, reset := frame.(*http2.RSTStreamFrame); reset {

@@ -18,6 +18,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
@@ -142,7 +143,7 @@ func (n *node) idleTunnels(t *testing.T) []message.Conn {
 			return nil
 		})
 	}
-	must(t, g.Wait())
+	testutil.NoError(t, g.Wait())
 	return all
 }
 
@@ -169,13 +170,13 @@ func (n *node) halfOpen(t *testing.T) (all []*unfinished) {
 			h = n.hboneConn()
 		}
 		c, err := n.tunnel(h)
-		must(t, err)
+		testutil.NoError(t, err)
 		first, rest := "GET /small HTTP/1.1\r\nHost: hello", "world\r\n\r\n"
 		if i%2 == 1 {
 			first, rest = "POST /small HTTP/1.1\r\nHost: helloworld\r\nContent-Length: 10\r\n\r\n01234", "56789"
 		}
 		_, err = io.WriteString(c, first)
-		must(t, err)
+		testutil.NoError(t, err)
 		all = append(all, &unfinished{c, rest})
 	}
 	return all
@@ -210,10 +211,10 @@ func (n *node) slowOnes(t *testing.T) *slowOnes {
 			{"a pod that reads slowly", "/slow-upload", false, 0},
 		} {
 			c, err := n.tunnel(h)
-			must(t, err)
+			testutil.NoError(t, err)
 			moved := &atomic.Int64{}
 			s.names, s.moved = append(s.names, kind.name), append(s.moved, moved)
-			must(t, begin(c, kind.path))
+			testutil.NoError(t, begin(c, kind.path))
 			go func() {
 				p := bytes.Clone(pattern[:slowStep])
 				for {
@@ -277,7 +278,7 @@ func (n *node) bystanders(t *testing.T) (stop func() (asked int64, worst time.Du
 	ended := make(chan struct{})
 	var g errgroup.Group
 	stays, err := n.tunnel(h)
-	must(t, err)
+	testutil.NoError(t, err)
 	loop := func(one func() error) {
 		g.Go(func() error {
 			for {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
@@ -30,26 +31,26 @@ func TestNeighboursOfDownloads(t *testing.T) {
 	for name, read := range map[string]bool{"nobody reads them": false, "they flow": true} {
 		t.Run(name, func(t *testing.T) {
 			c, err := load.Dial(t.Context(), target)
-			must(t, err)
+			testutil.NoError(t, err)
 			defer c.Close()
 			neighbour, err := c.Tunnel()
-			must(t, err)
+			testutil.NoError(t, err)
 			for range hugeStreams {
 				huge, err := c.Tunnel()
-				must(t, err)
+				testutil.NoError(t, err)
 				if read {
 					go func() { _ = huge.Do(target.Get("/download", edgeBody)) }() // for as long as the test takes
 					continue
 				}
-				must(t, inTime(huge.Reset, func() error { return huge.Hold(target.Get("/download", edgeBody)) }))
+				testutil.NoError(t, inTime(huge.Reset, func() error { return huge.Hold(target.Get("/download", edgeBody)) }))
 			}
 			small := target.Get("/small", int64(len("small")))
 			ask := func() {
-				must(t, inTime(neighbour.Reset, func() error { return neighbour.Do(small) }))
+				testutil.NoError(t, inTime(neighbour.Reset, func() error { return neighbour.Do(small) }))
 				other, err := c.Tunnel()
-				must(t, err)
-				must(t, inTime(other.Reset, func() error { return other.Do(small) }))
-				must(t, other.Close())
+				testutil.NoError(t, err)
+				testutil.NoError(t, inTime(other.Reset, func() error { return other.Do(small) }))
+				testutil.NoError(t, other.Close())
 			}
 			if read {
 				for range 30 {
@@ -69,12 +70,12 @@ func TestKeptConnectionsBesideUnreadDownloads(t *testing.T) {
 	n := start(t, ours(t), "127.11.47", edgeApp(t))
 	target := load.Target{Addr: n.config.Address(), TLS: n.tls, Authority: n.config.Authority(), Service: "helloworld", CreditWhenRead: true}
 	c, err := load.Dial(t.Context(), target)
-	must(t, err)
+	testutil.NoError(t, err)
 	defer c.Close()
 	for range hugeStreams {
 		huge, err := c.Tunnel()
-		must(t, err)
-		must(t, inTime(huge.Reset, func() error { return huge.Hold(target.Get("/download", edgeBody)) }))
+		testutil.NoError(t, err)
+		testutil.NoError(t, inTime(huge.Reset, func() error { return huge.Hold(target.Get("/download", edgeBody)) }))
 	}
 	for _, of := range []struct {
 		path   string
@@ -86,7 +87,7 @@ func TestKeptConnectionsBesideUnreadDownloads(t *testing.T) {
 			var worst, lateOnes atomic.Int64
 			for range clients {
 				kept, err := c.Tunnel()
-				must(t, err)
+				testutil.NoError(t, err)
 				g.Go(func() error {
 					for range of.each {
 						began := time.Now()
@@ -103,7 +104,7 @@ func TestKeptConnectionsBesideUnreadDownloads(t *testing.T) {
 					return kept.Close()
 				})
 			}
-			must(t, g.Wait())
+			testutil.NoError(t, g.Wait())
 			t.Logf("%d requests, the slowest took %v", clients*of.each, time.Duration(worst.Load()))
 			if k := lateOnes.Load(); k > 0 {
 				t.Errorf("%d of them took more than %v", k, late)
@@ -130,16 +131,16 @@ func TestNeighboursOfUploads(t *testing.T) {
 	var huge []message.Conn
 	for range hugeStreams {
 		c, err := n.tunnel(uploads)
-		must(t, err)
-		must(t, begin(c, "/stall"))
+		testutil.NoError(t, err)
+		testutil.NoError(t, begin(c, "/stall"))
 		<-stalled
 		huge = append(huge, c)
 	}
 	same, err := n.tunnel(uploads)
-	must(t, err)
+	testutil.NoError(t, err)
 	another, err := n.tunnel(n.hboneConn())
-	must(t, err)
-	must(t, ask(same)) // has a tunnel to the pod from now on; one that is needed while the connection's output is full would get another connection
+	testutil.NoError(t, err)
+	testutil.NoError(t, ask(same)) // has a tunnel to the pod from now on; one that is needed while the connection's output is full would get another connection
 	var sent atomic.Int64
 	for _, c := range huge {
 		go func() {
@@ -153,7 +154,7 @@ func TestNeighboursOfUploads(t *testing.T) {
 	}
 	untilStill(&sent, func() {
 		for _, c := range []message.Conn{same, another} {
-			must(t, ask(c))
+			testutil.NoError(t, ask(c))
 		}
 	})
 	if got := connections.Load(); got != 1 {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
@@ -24,13 +25,13 @@ func TestFootprint(t *testing.T) {
 	inUse := func() int64 {
 		t.Helper()
 		b, err := n.proxy.(proxyproc.User).InUse()
-		must(t, err)
+		testutil.NoError(t, err)
 		return b
 	}
 	warm, err := n.tunnel(n.hboneConn())
-	must(t, err)
+	testutil.NoError(t, err)
 	for range 200 {
-		must(t, ask(warm))
+		testutil.NoError(t, ask(warm))
 	}
 	const conns, tunnels, requests = 100, 50, 500
 	idle := func() { time.Sleep(4 * time.Second) } // until goroutines have been given back
@@ -39,8 +40,8 @@ func TestFootprint(t *testing.T) {
 		for _, h := range hs {
 			for range each {
 				c, err := n.tunnel(h)
-				must(t, err)
-				must(t, ask(c))
+				testutil.NoError(t, err)
+				testutil.NoError(t, ask(c))
 				all = append(all, c)
 			}
 		}
@@ -60,7 +61,7 @@ func TestFootprint(t *testing.T) {
 	many := inUse()
 	for _, c := range more[:requests] {
 		_, err := io.WriteString(c, "POST /small HTTP/1.1\r\nHost: helloworld\r\nContent-Length: 10\r\n\r\n01234")
-		must(t, err)
+		testutil.NoError(t, err)
 	}
 	idle()
 	busy := inUse()

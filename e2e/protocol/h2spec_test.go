@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 
 	"github.com/summerwind/h2spec/config"
 	"github.com/summerwind/h2spec/generic"
@@ -69,8 +70,8 @@ func TestH2specOnTheHBONEPort(t *testing.T) {
 		Host: n.config.Listen.String(), Port: 15008, TLS: true, Insecure: true,
 		CertFile: filepath.Join(dir, "cert.pem"), CertKeyFile: filepath.Join(dir, "key.pem"),
 	}
-	must(t, os.WriteFile(c.CertFile, n.client.CertPEM, 0o600))
-	must(t, os.WriteFile(c.CertKeyFile, n.client.KeyPEM, 0o600))
+	testutil.NoError(t, os.WriteFile(c.CertFile, n.client.CertPEM, 0o600))
+	testutil.NoError(t, os.WriteFile(c.CertKeyFile, n.client.KeyPEM, 0o600))
 	runH2spec(t, c, onHBONE)
 }
 

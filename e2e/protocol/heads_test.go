@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"golang.org/x/net/http2"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // Long heads that never end, or whose requests are never answered, hold no more than a part of a small proxy's memory, however many there
@@ -45,7 +47,7 @@ func halfHeads(t *testing.T, n *node) {
 		h := n.hboneConn()
 		for range 90 {
 			tunnel, err := n.tunnel(h)
-			must(t, err)
+			testutil.NoError(t, err)
 			_, _ = io.WriteString(tunnel, head) // may be refused
 		}
 	}
@@ -86,10 +88,10 @@ func inManyTunnels(t *testing.T, n *node, request func(f *http2.Framer, id uint3
 	h := n.hboneConn()
 	for range 90 {
 		tunnel, err := n.tunnel(h)
-		must(t, err)
+		testutil.NoError(t, err)
 		_, err = io.WriteString(tunnel, http2.ClientPreface)
 		f := http2.NewFramer(tunnel, nil)
-		must(t, errors.Join(err, f.WriteSettings()))
+		testutil.NoError(t, errors.Join(err, f.WriteSettings()))
 		for i := range uint32(100) {
 			if request(f, 2*i+1) != nil {
 				break

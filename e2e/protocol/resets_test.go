@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"golang.org/x/net/http2"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // mostUnseen is how many streams may be reset before a server written with Rust's h2, such as ztunnel, has looked at them. With one more it
@@ -22,7 +24,7 @@ func TestResetsOfUnseenStreams(t *testing.T) {
 	var tunnels, worst atomic.Int64
 	n := startWith(t, ours(t), "127.11.56", func(addr string, config *tls.Config) {
 		l, err := tls.Listen("tcp", addr, config)
-		must(t, err)
+		testutil.NoError(t, err)
 		t.Cleanup(func() { _ = l.Close() })
 		go func() {
 			for {
@@ -38,16 +40,16 @@ func TestResetsOfUnseenStreams(t *testing.T) {
 		h := n.hboneConn()
 		for i := range 6 {
 			tunnel, err := n.tunnel(h)
-			must(t, err)
+			testutil.NoError(t, err)
 			_, err = io.WriteString(tunnel, http2.ClientPreface)
 			f := http2.NewFramer(tunnel, nil)
-			must(t, errors.Join(err, f.WriteSettings()))
+			testutil.NoError(t, errors.Join(err, f.WriteSettings()))
 			for id := uint32(1); id < 160; id += 2 {
-				must(t, request(f, id, "/"))
+				testutil.NoError(t, request(f, id, "/"))
 			}
 			time.Sleep(time.Duration(i) * 100 * time.Microsecond)
 			for id := uint32(1); id < 160; id += 2 {
-				must(t, f.WriteRSTStream(id, http2.ErrCodeCancel))
+				testutil.NoError(t, f.WriteRSTStream(id, http2.ErrCodeCancel))
 			}
 		}
 	}

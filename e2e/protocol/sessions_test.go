@@ -17,6 +17,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 var full = flag.Bool("full", false, "transfers of 100 MB in the place of small ones")
@@ -49,9 +50,9 @@ func TestSessionsEnd(t *testing.T) {
 			worst := time.Duration(0)
 			for i := range sessions {
 				s, err := c.Connect(n.config.Authority())
-				must(t, err)
+				testutil.NoError(t, err)
 				late, err := session(s, of.first, size)
-				must(t, err)
+				testutil.NoError(t, err)
 				if worst = max(worst, late); late > lateEnd {
 					t.Errorf("the end of session %d came %v after the last byte", i, late)
 				}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // node is a proxy that runs, the pod behind it and a client's identity.
@@ -51,10 +52,10 @@ func startPort(t *testing.T, s proxyproc.Subject, network string, port testmesh.
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
 	ca, err := testmesh.NewCA()
-	must(t, err)
+	testutil.NoError(t, err)
 	issue := func(account string) *testmesh.Identity {
 		id, err := ca.Issue("default", account)
-		must(t, err)
+		testutil.NoError(t, err)
 		return id
 	}
 	client, helloworld, waypoint := issue("client"), issue("helloworld"), issue("waypoint")
@@ -64,7 +65,7 @@ func startPort(t *testing.T, s proxyproc.Subject, network string, port testmesh.
 	}}
 	pod(network+".2:15008", helloworld.TLS(waypoint.SPIFFE))
 	n.proxy, err = s.Start(ctx, proxyproc.Setup{Config: n.config, Identity: waypoint, RootPEM: ca.RootPEM, Client: netip.MustParseAddr(network + ".1"), Env: env})
-	must(t, err)
+	testutil.NoError(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Logf("the proxy's log:\n%s", n.proxy.Log())
@@ -118,7 +119,7 @@ func (n *node) dialTLS() (*tls.Conn, error) {
 func (n *node) forward() netip.AddrPort {
 	n.t.Helper()
 	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
-	must(n.t, err)
+	testutil.NoError(n.t, err)
 	n.t.Cleanup(func() { _ = l.Close() })
 	h := n.hboneConn()
 	go func() {
@@ -174,13 +175,6 @@ func run(m *testing.M) (code int, err error) {
 func ours(t *testing.T) proxyproc.Subject {
 	t.Helper()
 	binary, err := waypoint()
-	must(t, err)
+	testutil.NoError(t, err)
 	return proxyproc.Waypoint(binary)
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(fmt.Errorf("%s: %w", t.Name(), err))
-	}
 }

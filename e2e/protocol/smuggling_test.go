@@ -15,6 +15,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 var update = flag.Bool("update", false, "rewrite our column of the files in testdata; with build tag envoy, Envoy's too")
@@ -45,7 +47,7 @@ var http1 = table{"testdata/smuggling.txt", sentBytes, converse, 60}
 func (x *table) read(t *testing.T) (intro string, cases []*smuggling) {
 	t.Helper()
 	raw, err := os.ReadFile(x.file)
-	must(t, err)
+	testutil.NoError(t, err)
 	parts := strings.Split(string(raw), "\n## ")
 	for i, part := range parts[1:] {
 		prose, results, _ := strings.Cut(part, "\n----\n")
@@ -79,7 +81,7 @@ func sentBytes(t *testing.T, prose, path string) (b []byte) {
 		l, part := strings.CutPrefix(l, ">")
 		l = strings.NewReplacer(`"`, `\"`, "@", path).Replace(strings.TrimPrefix(l, " "))
 		s, err := strconv.Unquote(`"` + l + `"`)
-		must(t, err)
+		testutil.NoError(t, err)
 		if b = append(b, s...); !part {
 			b = append(b, "\r\n"...)
 		}
@@ -100,7 +102,7 @@ func (x *table) write(t *testing.T, intro string, cases []*smuggling) {
 			fmt.Fprintf(&b, "envoy: %s\n", l)
 		}
 	}
-	must(t, os.WriteFile(x.file, []byte(b.String()), 0o600))
+	testutil.NoError(t, os.WriteFile(x.file, []byte(b.String()), 0o600))
 }
 
 // Each case is refused, or the pod gets what can be read in one way only.

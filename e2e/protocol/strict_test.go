@@ -14,6 +14,7 @@ import (
 	"golang.org/x/net/http2"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
@@ -33,7 +34,7 @@ func strictPod(t *testing.T, addr string, config *tls.Config, connections *atomi
 func servePeers(t *testing.T, addr string, config *tls.Config, connections *atomic.Int64, handler func(*hbonepeer.Stream, string)) {
 	t.Helper()
 	l, err := tls.Listen("tcp", addr, config)
-	must(t, err)
+	testutil.NoError(t, err)
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -94,9 +95,9 @@ func join(c *net.TCPConn, s *hbonepeer.Stream) {
 func (n *node) hboneConn() *hbonepeer.Conn {
 	n.t.Helper()
 	raw, err := n.dialTLS()
-	must(n.t, err)
+	testutil.NoError(n.t, err)
 	c, err := hbonepeer.Client(raw)
-	must(n.t, err)
+	testutil.NoError(n.t, err)
 	n.t.Cleanup(func() {
 		if err := c.Err(); errors.Is(err, hbonepeer.ErrWindow) {
 			n.t.Error(err)

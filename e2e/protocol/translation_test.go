@@ -15,6 +15,8 @@ import (
 
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // http2ToHTTP1 has requests of HTTP/2 on their way to a pod that speaks HTTP/1.1. "> name: value" is a field, ">> " data, both with Go
@@ -31,7 +33,7 @@ func sentFrames(t *testing.T, prose, path string) []byte {
 	b.WriteString(http2.ClientPreface)
 	f := http2.NewFramer(&b, nil)
 	f.AllowIllegalWrites = true
-	must(t, f.WriteSettings())
+	testutil.NoError(t, f.WriteSettings())
 
 	usual := []string{":method", "GET", ":scheme", "http", ":authority", "a", ":path", path}
 	var heads [][]string // the head, then trailers
@@ -45,7 +47,7 @@ func sentFrames(t *testing.T, prose, path string) []byte {
 		l, isData := strings.CutPrefix(l, ">")
 		l = strings.NewReplacer(`"`, `\"`, "@", path).Replace(strings.TrimPrefix(l, " "))
 		s, err := strconv.Unquote(`"` + l + `"`)
-		must(t, err)
+		testutil.NoError(t, err)
 		switch {
 		case isData:
 			data = append(data, s)
@@ -77,9 +79,9 @@ func sentFrames(t *testing.T, prose, path string) []byte {
 	heads[0] = append(usual, heads[0]...)
 	for i, head := range heads {
 		last := i == len(heads)-1 && (i == 1 || len(data) == 0)
-		must(t, f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, EndHeaders: true, EndStream: last && !open, BlockFragment: fields(head...)}))
+		testutil.NoError(t, f.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, EndHeaders: true, EndStream: last && !open, BlockFragment: fields(head...)}))
 		for k := 0; i == 0 && k < len(data); k++ {
-			must(t, f.WriteData(1, k == len(data)-1 && len(heads) == 1 && !open, []byte(data[k])))
+			testutil.NoError(t, f.WriteData(1, k == len(data)-1 && len(heads) == 1 && !open, []byte(data[k])))
 		}
 	}
 	return b.Bytes()

@@ -2,12 +2,8 @@ package admin
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
+	"errors"
 	"io"
 	"log/slog"
 	"math/big"
@@ -35,6 +31,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/anypb"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
 	"github.com/gowaypoint/gowaypoint/telemetry/tap"
 	"github.com/gowaypoint/gowaypoint/waypoint/bootstrap"
@@ -273,29 +270,12 @@ func (w *world) Apply(u *xdsclient.Update) (rejected []xdsclient.Rejection) {
 }
 
 func (w *world) fillSecrets() {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	spiffe, _ := url.Parse("spiffe://cluster.local/ns/ns/sa/w")
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(0xabc), Subject: pkix.Name{CommonName: "root"}, IsCA: true, BasicConstraintsValid: true,
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(49 * time.Hour), URIs: []*url.URL{spiffe},
-		KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign,
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	cert := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
-	raw, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	if err := w.secrets.SetWorkload(cert, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: raw})); err != nil {
-		w.t.Fatal(err)
-	}
-	if err := w.secrets.SetAnchors(cert); err != nil {
+	template := testpki.CATemplate("root")
+	template.SerialNumber, template.NotAfter = big.NewInt(0xabc), time.Now().Add(49*time.Hour)
+	template.URIs = []*url.URL{{Scheme: "spiffe", Host: "cluster.local", Path: "/ns/ns/sa/w"}}
+	template.KeyUsage |= x509.KeyUsageDigitalSignature
+	c := testpki.SelfSigned(template)
+	if err := errors.Join(w.secrets.SetWorkload(c.PEM(), c.KeyPEM()), w.secrets.SetAnchors(c.PEM())); err != nil {
 		w.t.Fatal(err)
 	}
 	w.secrets.Require("kubernetes://never")

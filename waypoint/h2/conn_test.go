@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/net/http2"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
@@ -119,14 +120,14 @@ func TestBlockedOutput(t *testing.T) {
 	for id := uint32(1); id < 20; id += 2 {
 		writeGet(t, fr, id)
 	}
-	eventually(t, "the output is full and stays so", func() bool {
+	testutil.WaitFor(t, "the output is full and stays so", func() bool {
 		written := c.Stats().BytesWritten
 		time.Sleep(50 * time.Millisecond) // the kernel's buffers take some, too
 		return c.out.full.Load() && c.Stats().BytesWritten == written
 	})
 	before := c.Stats().BytesRead
 	_ = fr.WritePing(false, [8]byte{1})
-	eventually(t, "the PING is read", func() bool { return c.Stats().BytesRead > before })
+	testutil.WaitFor(t, "the PING is read", func() bool { return c.Stats().BytesRead > before })
 	c.out.mu.Lock()
 	waiting := len(c.out.buf.b)
 	c.out.mu.Unlock()
@@ -165,7 +166,7 @@ func TestClientSeesBlockedOutput(t *testing.T) {
 	}()
 	s := open(t, c, connectHead(), false)
 	go func() { _, _ = io.Copy(struct{ io.Writer }{s}, &pattern{n: 1 << 20}) }()
-	eventually(t, "the output is full and stays so", func() bool {
+	testutil.WaitFor(t, "the output is full and stays so", func() bool {
 		time.Sleep(10 * time.Millisecond)
 		return !c.CanOpen()
 	})
@@ -173,7 +174,7 @@ func TestClientSeesBlockedOutput(t *testing.T) {
 		t.Error(err)
 	}
 	go func() { _, _ = io.Copy(io.Discard, theirs) }()
-	eventually(t, "it may open again", c.CanOpen)
+	testutil.WaitFor(t, "it may open again", c.CanOpen)
 }
 
 // A head needs no window: it goes out while other streams have used up the connection's.
@@ -237,7 +238,7 @@ func TestTunnelClose(t *testing.T) {
 		if _, err := tun.Read(make([]byte, 1)); !errors.Is(err, io.ErrClosedPipe) {
 			t.Error(err)
 		}
-		eventually(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
+		testutil.WaitFor(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
 	})
 	t.Run("the peer has sent what nobody reads", func(t *testing.T) {
 		_, client := pair(t, Options{}, Options{}, func(s *Stream) {
@@ -253,7 +254,7 @@ func TestTunnelClose(t *testing.T) {
 		if _, err := s.Write([]byte("more")); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
+		testutil.WaitFor(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
 		if b, err := io.ReadAll(s); string(b) != "last words" || err != nil {
 			t.Errorf("%q, %v", b, err)
 		}
@@ -330,7 +331,7 @@ func TestHeadWaitsForABrokenConnection(t *testing.T) {
 	for _, s := range all {
 		go func() { heads <- s.WriteHead(long, true) }()
 	}
-	eventually(t, "the output is full", func() bool { return !c.CanOpen() })
+	testutil.WaitFor(t, "the output is full", func() bool { return !c.CanOpen() })
 	time.Sleep(10 * time.Millisecond) // the others wait
 	_ = far.Close()
 	failed := 0
@@ -508,5 +509,5 @@ func TestConnectionInsideATunnel(t *testing.T) {
 	if err := waitDone(t, inner); err != nil {
 		t.Error(err)
 	}
-	eventually(t, "the tunnel has ended", func() bool { return outerClient.ActiveStreams()+outerServer.ActiveStreams() == 0 })
+	testutil.WaitFor(t, "the tunnel has ended", func() bool { return outerClient.ActiveStreams()+outerServer.ActiveStreams() == 0 })
 }

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
@@ -27,7 +28,7 @@ func TestWindowsOfACrowd(t *testing.T) {
 		_ = s.CloseWrite(nil)
 	})
 	early := open(t, client, get("/"), true)
-	eventually(t, "the window is full", func() bool { return b.Queued() == 1<<16 })
+	testutil.WaitFor(t, "the window is full", func() bool { return b.Queued() == 1<<16 })
 
 	b.Divide(5000)
 	const late = 20
@@ -35,7 +36,7 @@ func TestWindowsOfACrowd(t *testing.T) {
 	for range late {
 		streams = append(streams, open(t, client, get("/"), true))
 	}
-	eventually(t, "all windows are full", func() bool { return b.Queued() == 1<<16+late*leastWindow })
+	testutil.WaitFor(t, "all windows are full", func() bool { return b.Queued() == 1<<16+late*leastWindow })
 	time.Sleep(10 * time.Millisecond)
 	if q := b.Queued(); q != 1<<16+late*leastWindow {
 		t.Errorf("%d bytes wait", q)
@@ -50,7 +51,7 @@ func TestWindowsOfACrowd(t *testing.T) {
 
 	b.Divide(1)
 	last := open(t, client, get("/"), true)
-	eventually(t, "windows have their usual size", func() bool { return b.Queued() == (late/2+1)<<16 })
+	testutil.WaitFor(t, "windows have their usual size", func() bool { return b.Queued() == (late/2+1)<<16 })
 	readHead(t, last)
 	if n, got := sum(t, last); n != 1<<20 || got != want {
 		t.Errorf("got %d bytes, checksum %x; want %x", n, got, want)
@@ -116,7 +117,7 @@ func TestWindowsChangeUnderWay(t *testing.T) {
 	moving.Wait()
 	close(over)
 	changing.Wait()
-	eventually(t, "nothing is left in the budget", func() bool { return b.Grown() == 0 && b.Queued() == 0 })
+	testutil.WaitFor(t, "nothing is left in the budget", func() bool { return b.Grown() == 0 && b.Queued() == 0 })
 }
 
 type readerFunc func([]byte) (int, error)
@@ -139,7 +140,7 @@ func TestWindowsOfManyTunnels(t *testing.T) {
 		readHead(t, s)
 		tunnels = append(tunnels, s)
 	}
-	eventually(t, "the client knows", func() bool {
+	testutil.WaitFor(t, "the client knows", func() bool {
 		client.out.mu.Lock()
 		defer client.out.mu.Unlock()
 		return tunnels[0].send.window == 8<<10
@@ -147,11 +148,11 @@ func TestWindowsOfManyTunnels(t *testing.T) {
 	for _, s := range tunnels {
 		go func() { _, _ = s.Write(make([]byte, 64<<10)) }()
 	}
-	eventually(t, "all windows are full", func() bool { return b.Queued() == 64*8<<10 })
+	testutil.WaitFor(t, "all windows are full", func() bool { return b.Queued() == 64*8<<10 })
 	for _, s := range tunnels {
 		s.Reset(message.Cancel)
 	}
-	eventually(t, "new tunnels have the usual window", func() bool {
+	testutil.WaitFor(t, "new tunnels have the usual window", func() bool {
 		return b.tunnels.Load() == 0 && b.window(usualWindow, false) == usualWindow
 	})
 }

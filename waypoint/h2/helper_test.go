@@ -1,32 +1,19 @@
 package h2
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"io"
-	"math/big"
 	"net"
 	"sync"
 	"testing"
-	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
 var certificate = sync.OnceValue(func() tls.Certificate {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		panic(err)
-	}
-	template := &x509.Certificate{SerialNumber: big.NewInt(1), DNSNames: []string{"waypoint"}, NotAfter: time.Now().Add(time.Hour)}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
-	if err != nil {
-		panic(err)
-	}
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
+	return testpki.SelfSigned(x509.Certificate{DNSNames: []string{"waypoint"}}).TLS()
 })
 
 func serverTLS() *tls.Config {
@@ -131,16 +118,6 @@ func echo(s *Stream) {
 		}
 		if err != nil {
 			return
-		}
-	}
-}
-
-// eventually waits for what another goroutine brings about.
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(30 * time.Second); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatal("did not happen: " + what)
 		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/net/http2"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
@@ -112,7 +113,7 @@ func TestGoServerTakesAndSendsBulk(t *testing.T) {
 	if size := s.recv.window.size; size > 4<<20 {
 		t.Errorf("the window grew to %d", size)
 	}
-	eventually(t, "the stream is forgotten", func() bool { return c.ActiveStreams() == 0 })
+	testutil.WaitFor(t, "the stream is forgotten", func() bool { return c.ActiveStreams() == 0 })
 }
 
 func TestGoClientSees(t *testing.T) {
@@ -243,7 +244,7 @@ func TestTunnelToGoServer(t *testing.T) {
 	if string(got) != "HALF-CLOSE" || err != nil {
 		t.Errorf("%q %v", got, err)
 	}
-	eventually(t, "stream forgotten", func() bool { return c.ActiveStreams() == 0 })
+	testutil.WaitFor(t, "stream forgotten", func() bool { return c.ActiveStreams() == 0 })
 }
 
 func TestHundredStreamsWithOneStalled(t *testing.T) {
@@ -281,12 +282,12 @@ func TestHundredStreamsWithOneStalled(t *testing.T) {
 		})
 	}
 	all.Wait()
-	eventually(t, "the stalled stream has something", func() bool { n, _ := stalled.Buffered(); return n > 0 })
+	testutil.WaitFor(t, "the stalled stream has something", func() bool { n, _ := stalled.Buffered(); return n > 0 })
 	if n, _ := stalled.Buffered(); n > 64<<10 {
 		t.Errorf("%d bytes wait on the stalled stream", n)
 	}
 	stalled.Reset(message.Cancel)
-	eventually(t, "all streams forgotten", func() bool { return c.ActiveStreams() == 0 })
+	testutil.WaitFor(t, "all streams forgotten", func() bool { return c.ActiveStreams() == 0 })
 }
 
 func TestDrainFinishesWhatIsInFlight(t *testing.T) {

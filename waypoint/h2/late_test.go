@@ -12,6 +12,7 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
@@ -58,10 +59,10 @@ func TestLateAnswers(t *testing.T) {
 	})
 	client := dialOurs(t, addr, Options{})
 	for range given {
-		eventually(t, "there is room", client.CanOpen)
+		testutil.WaitFor(t, "there is room", client.CanOpen)
 		open(t, client, get("/"), true).Reset(message.Cancel)
 	}
-	eventually(t, "the server is told of all of them", func() bool { return client.ActiveStreams() == 0 })
+	testutil.WaitFor(t, "the server is told of all of them", func() bool { return client.ActiveStreams() == 0 })
 	var h message.Head
 	if _, err := open(t, client, get("/"), true).ReadHead(&h); err != nil || h.Status != 200 {
 		t.Error("the next request:", h.Status, err)
@@ -84,7 +85,7 @@ func TestResetOvertakesTheHead(t *testing.T) {
 		go func() { wrote <- s.WriteHead(get("/"), false) }()
 		time.Sleep(time.Millisecond) // it waits for the lock
 		go func() { s.reset(message.Cancel); close(reset) }()
-		eventually(t, "the stream does not count any more", func() bool { return client.ActiveStreams() == 0 })
+		testutil.WaitFor(t, "the stream does not count any more", func() bool { return client.ActiveStreams() == 0 })
 		client.out.mu.Unlock()
 		if err := <-wrote; err == nil {
 			t.Error("the head was written after the reset")
@@ -138,7 +139,7 @@ func TestResetOfAnUnseenRequest(t *testing.T) {
 		if d := <-seen; d < unseenFor/2 {
 			t.Errorf("reset %v after the request", d)
 		}
-		eventually(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
+		testutil.WaitFor(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
 	})
 }
 
@@ -153,7 +154,7 @@ func TestAnswerOvertakesAReset(t *testing.T) {
 	if err := s.CloseWrite(nil); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the answer has come", func() bool { return client.ActiveStreams() == 0 && budget.Queued() == 4 })
+	testutil.WaitFor(t, "the answer has come", func() bool { return client.ActiveStreams() == 0 && budget.Queued() == 4 })
 	s.resetLater(message.Cancel)
 	if n := budget.Queued(); n != 0 {
 		t.Errorf("%d bytes stay in the budget", n)

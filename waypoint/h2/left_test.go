@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
@@ -62,11 +63,11 @@ func TestNothingIsLeft(t *testing.T) {
 		defer c.mu.Unlock()
 		return c.active + len(c.streams) + c.handlers
 	}
-	eventually(t, "no stream is left", func() bool { return left(server)+left(client) == 0 })
+	testutil.WaitFor(t, "no stream is left", func() bool { return left(server)+left(client) == 0 })
 	for side, b := range map[string]*Budget{"server": sb, "client": cb} {
-		eventually(t, "no window of the "+side+" is grown", func() bool { return b.Grown() == 0 })
-		eventually(t, "no byte of the "+side+" is queued", func() bool { return b.Queued() == 0 })
-		eventually(t, "no head of the "+side+" is held", func() bool { return b.Held() == 0 })
+		testutil.WaitFor(t, "no window of the "+side+" is grown", func() bool { return b.Grown() == 0 })
+		testutil.WaitFor(t, "no byte of the "+side+" is queued", func() bool { return b.Queued() == 0 })
+		testutil.WaitFor(t, "no head of the "+side+" is held", func() bool { return b.Held() == 0 })
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/net/http2"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
@@ -58,7 +59,7 @@ func TestGoAwayIsFollowedByTheEnd(t *testing.T) {
 			}
 			wantGoAwayAndEnd(t, s)
 			_ = s.CloseWrite(nil)
-			eventually(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
+			testutil.WaitFor(t, "the stream has ended", func() bool { return client.ActiveStreams() == 0 })
 			select {
 			case e := <-reset:
 				t.Error("a reset:", e)

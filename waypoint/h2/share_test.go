@@ -13,6 +13,7 @@ import (
 	"golang.org/x/net/http2"
 	"golang.org/x/net/http2/hpack"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
@@ -116,7 +117,7 @@ func (c *frugal) stall(n int) {
 	for range n {
 		c.ask("/endless")
 	}
-	eventually(c.t, "all downloads stand still", func() bool { return standing(c.server) == n })
+	testutil.WaitFor(c.t, "all downloads stand still", func() bool { return standing(c.server) == n })
 	c.from.Store(c.next)
 }
 
@@ -157,7 +158,7 @@ func TestStalledStreamsLeaveRoom(t *testing.T) {
 			was := c.first.Load()
 			c.must(c.fr.WriteWindowUpdate(0, uint32(was))) // all that has come is read
 			c.must(c.fr.WriteWindowUpdate(1, uint32(was)))
-			eventually(t, "the download that is read goes on", func() bool { return c.first.Load() > was })
+			testutil.WaitFor(t, "the download that is read goes on", func() bool { return c.first.Load() > was })
 		})
 	}
 }
@@ -218,7 +219,7 @@ func TestConversationsBesideStalledOnes(t *testing.T) {
 	for _, of := range []struct{ stalled, deaf, answer int }{{10, 0, 2000}, {10, 0, 100_000}, {80, 0, 2000}, {0, 8, 10_000}, {10, 1, 5000}} {
 		t.Run(fmt.Sprintf("%d, and %d that only ask; answers of %d bytes", of.stalled, of.deaf, of.answer), func(t *testing.T) {
 			c := newFrugal(t, stream, connection)
-			eventually(t, "the server knows the window", func() bool { return sendWindow(c.server) > connection-defaultWindow })
+			testutil.WaitFor(t, "the server knows the window", func() bool { return sendWindow(c.server) > connection-defaultWindow })
 			c.stall(of.stalled)
 			r := c.reads(stream)
 			left, got := map[uint32]int{}, map[uint32]int{} // answers, bytes of the one that is coming

@@ -56,7 +56,7 @@ func (p *port) Addr() net.Addr { return &net.TCPAddr{Port: 15008} }
 // onPort runs f with an acceptor that grants each CONNECT. Afterwards nothing may be counted any more, and no goroutine be left.
 func onPort(t *testing.T, set func(*port), f func(*port)) {
 	t.Helper()
-	cfg := serverConfig(t)
+	cfg := serverConfig()
 	cfg.SessionTicketsDisabled = true // nobody would read them from the pipe
 	synctest.Test(t, func(t *testing.T) {
 		p := &port{t: t, next: make(chan any), closed: make(chan struct{}), served: make(chan error, 1)}

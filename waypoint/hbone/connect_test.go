@@ -2,18 +2,17 @@ package hbone
 
 import (
 	"context"
-	"crypto/ed25519"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
-	"math/big"
 	"net"
 	"net/url"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
@@ -97,22 +96,14 @@ func TestConnectOnAConnectionThatHasEnded(t *testing.T) {
 
 // Who has told of a workload is known only if its certificate names one identity.
 func TestIdentityOfWhoTold(t *testing.T) {
-	_, key, err := ed25519.GenerateKey(nil)
-	if err != nil {
-		t.Fatal(err)
-	}
 	a, b := &url.URL{Scheme: "spiffe", Host: "a"}, &url.URL{Scheme: "spiffe", Host: "b"}
 	for _, c := range []struct {
 		plain bool
 		uris  []*url.URL
 		want  string
 	}{{plain: true}, {}, {uris: []*url.URL{a}, want: "spiffe://a"}, {uris: []*url.URL{a, b}}} {
-		cert := &x509.Certificate{SerialNumber: big.NewInt(1), URIs: c.uris}
-		der, err := x509.CreateCertificate(nil, cert, cert, key.Public(), key)
-		if err != nil {
-			t.Fatal(err)
-		}
-		cfg := &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}, SessionTicketsDisabled: true}
+		cert := testpki.SelfSigned(x509.Certificate{URIs: c.uris})
+		cfg := &tls.Config{Certificates: []tls.Certificate{cert.TLS()}, SessionTicketsDisabled: true}
 		if c.plain {
 			cfg = nil
 		}

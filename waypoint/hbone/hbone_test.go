@@ -2,37 +2,25 @@ package hbone_test
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"io"
 	"log/slog"
-	"math/big"
 	"net"
 	"testing"
 	"time"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 )
 
-func certificate(t *testing.T) tls.Certificate {
-	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	tmpl := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), DNSNames: []string{"test"}}
-	der, err := x509.CreateCertificate(rand.Reader, tmpl, tmpl, &key.PublicKey, key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}
+func certificate() tls.Certificate {
+	return testpki.SelfSigned(x509.Certificate{DNSNames: []string{"test"}}).TLS()
 }
 
 // serve runs an acceptor whose streams handler answers.
@@ -42,7 +30,7 @@ func serve(t *testing.T, handler func(*h2.Stream, *message.Head), settings ...fu
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg := &tls.Config{Certificates: []tls.Certificate{certificate(t)}, NextProtos: []string{"h2"}}
+	cfg := &tls.Config{Certificates: []tls.Certificate{certificate()}, NextProtos: []string{"h2"}}
 	a = &hbone.Acceptor{
 		TLS: func() (*tls.Config, error) { return cfg, nil }, H2: func() h2.Options { return h2.Options{} }, Logger: slog.Default(),
 		Handler: func(s *h2.Stream, _ *hbone.Conn) {
@@ -147,7 +135,7 @@ func TestConnect(t *testing.T) {
 
 // TLS runs inside a tunnel, as a DestinationRule may ask for, and a handshake that nobody answers ends with its context.
 func TestTLSInsideATunnel(t *testing.T) {
-	inner := &tls.Config{Certificates: []tls.Certificate{certificate(t)}}
+	inner := &tls.Config{Certificates: []tls.Certificate{certificate()}}
 	addr, _ := serve(t, func(s *h2.Stream, h *message.Head) {
 		if s.WriteHead(&message.Head{Status: 200}, false) != nil || s.Flush() != nil {
 			return
@@ -231,7 +219,7 @@ func TestLimit(t *testing.T) {
 		t.Errorf("%d were refused", n)
 	}
 	first.Close(nil)
-	eventually(t, "there is room again", func() bool {
+	testutil.WaitFor(t, "there is room again", func() bool {
 		c, err := tls.Dial("tcp", addr, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}})
 		if err == nil {
 			_ = c.Close()
@@ -314,7 +302,7 @@ func TestLatecomers(t *testing.T) {
 	addr, a := serve(t, func(s *h2.Stream, _ *message.Head) { echo(s) })
 	const welcome = 4 * time.Second
 	before := dial(t, addr)
-	eventually(t, "the connection is there", func() bool { return a.Stats.Active.Load() == 1 })
+	testutil.WaitFor(t, "the connection is there", func() bool { return a.Stats.Active.Load() == 1 })
 	began := time.Now()
 	a.Drain(hbone.Drain{Latecomers: welcome})
 	conns := map[string]*h2.Conn{"just before": before, "during": dial(t, addr)}
@@ -331,18 +319,9 @@ func TestLatecomers(t *testing.T) {
 		}
 	}
 	for name, c := range conns {
-		eventually(t, "GOAWAY", func() bool { return !c.CanOpen() })
+		testutil.WaitFor(t, "GOAWAY", func() bool { return !c.CanOpen() })
 		if d := time.Since(began); d < welcome {
 			t.Errorf("GOAWAY to a connection that came %s came after %v", name, d)
-		}
-	}
-}
-
-func eventually(t *testing.T, what string, f func() bool) {
-	t.Helper()
-	for end := time.Now().Add(10 * time.Second); !f(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("%s: not within 10 s", what)
 		}
 	}
 }

@@ -2,32 +2,20 @@ package hbone
 
 import (
 	"bytes"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"io"
-	"math/big"
 	"net"
 	"os"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
-func serverConfig(t *testing.T) *tls.Config {
-	t.Helper()
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	cert := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour)}
-	der, err := x509.CreateCertificate(rand.Reader, cert, cert, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}, MinVersion: tls.VersionTLS13}
+func serverConfig() *tls.Config {
+	return &tls.Config{Certificates: []tls.Certificate{testpki.SelfSigned(x509.Certificate{}).TLS()}, MinVersion: tls.VersionTLS13}
 }
 
 // tlsPair is a TLS connection over real sockets.
@@ -47,7 +35,7 @@ func tlsPair(t *testing.T) (server, client *TLSConn) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server = TLSServer(accepted, serverConfig(t))
+	server = TLSServer(accepted, serverConfig())
 	done := make(chan error, 1)
 	go func() { done <- server.Handshake() }()
 	if err := client.Handshake(); err != nil {

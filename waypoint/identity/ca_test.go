@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // negativeSerial makes of a root what some appliances issue: a certificate that crypto/x509 does not read.
@@ -32,7 +34,7 @@ func TestOddRootIsLeftOut(t *testing.T) {
 	var log lines
 	cfg.Log = log.logger()
 	store := runSourceWith(t, cfg, NewStore(StoreOptions{Root: cfg.Root, Log: cfg.Log}))
-	eventually(t, "a certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
+	testutil.WaitFor(t, "a certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
 	for _, s := range store.Secrets() {
 		if s.Name == TrustBundle && len(s.Anchors) != 1 {
 			t.Errorf("%d roots, want the one that can be read", len(s.Anchors))
@@ -72,7 +74,7 @@ func TestMountedCertificates(t *testing.T) {
 				writeFile(t, data, cfg.Root, fileMountedDir, f)
 			}
 			store := runSource(t, cfg)
-			eventually(t, "a certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
+			testutil.WaitFor(t, "a certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
 			for _, s := range store.Secrets() {
 				switch s.Name {
 				case WorkloadCertificate:
@@ -98,7 +100,7 @@ func TestMountedRootIsNotTheCAs(t *testing.T) {
 	_, cfg := startCA(t)
 	writeFile(t, newTestCA(t, "other", nil).pem, cfg.Root, fileMountedDir, rootCertFile)
 	store := runSource(t, cfg)
-	eventually(t, "a certificate", func() bool { return store.Ready(WorkloadCertificate) })
+	testutil.WaitFor(t, "a certificate", func() bool { return store.Ready(WorkloadCertificate) })
 }
 
 // JWT_POLICY none: a CA that knows its clients otherwise gets no token when there is none.
@@ -111,5 +113,5 @@ func TestNoToken(t *testing.T) {
 	ca.set(func() { ca.token = "" })
 	cfg.CSR.TokenOptional = true
 	store := runSource(t, cfg)
-	eventually(t, "a certificate", func() bool { return store.Ready(WorkloadCertificate) })
+	testutil.WaitFor(t, "a certificate", func() bool { return store.Ready(WorkloadCertificate) })
 }

@@ -14,13 +14,15 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // A context is compiled once for its key, and kept for an hour after its last use. An error is not kept.
 func TestContextsAreKept(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := &Contexts{Store: NewStore(StoreOptions{})}
-		client := func(key string) *ClientContext { return must(c.Client(key, upstream(t, `{}`))) }
+		client := func(key string) *ClientContext { return testutil.Must(c.Client(key, upstream(t, `{}`))) }
 		_, err := c.Client("used", upstream(t, `{"auto_sni_san_validation": true}`))
 		wantError(t, err, "requires a validation context")
 		used, idle := client("used"), client("idle")
@@ -39,7 +41,7 @@ func TestContextsAreKept(t *testing.T) {
 		}
 
 		hbone := downstream(t, `{`+hboneCommon+`, "require_client_certificate": true}`)
-		if first, again := must(c.Server("used", hbone)), must(c.Server("used", hbone)); first == nil || first != again {
+		if first, again := testutil.Must(c.Server("used", hbone)), testutil.Must(c.Server("used", hbone)); first == nil || first != again {
 			t.Error("a server's context is not kept")
 		}
 	})
@@ -62,8 +64,8 @@ func TestWaitingForSecrets(t *testing.T) {
 				ca, s := newTestCA(t, "mesh", nil), NewStore(StoreOptions{})
 				server := hboneServer(t, s)
 				chain, key := ca.issue(t, leaf{uris: []string{waypointID}})
-				defer time.AfterFunc(c.certificate, func() { must(0, s.SetWorkload(chain, key)) }).Stop()
-				defer time.AfterFunc(c.roots, func() { must(0, s.SetAnchors(ca.pem)) }).Stop()
+				defer time.AfterFunc(c.certificate, func() { testutil.Must(0, s.SetWorkload(chain, key)) }).Stop()
+				defer time.AfterFunc(c.roots, func() { testutil.Must(0, s.SetAnchors(ca.pem)) }).Stop()
 				synctest.Wait()
 				start := time.Now()
 				wantError(t, (&Contexts{Store: s}).Await(server), c.err)
@@ -81,9 +83,9 @@ func TestWaitingForSecrets(t *testing.T) {
 // What contexts without tls_params come to: Envoy's versions, no resumption, and records of full size.
 func TestDefaultsOfContexts(t *testing.T) {
 	s := NewStore(StoreOptions{})
-	server := must(s.ServerTLS(downstream(t, `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}],
+	server := testutil.Must(s.ServerTLS(downstream(t, `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "default"}],
 		"validation_context_sds_secret_config": {"name": "ROOTCA"}, "alpn_protocols": ["h2"]}, "require_client_certificate": true}`)))
-	client := must(s.ClientTLS(upstream(t, `{}`)))
+	client := testutil.Must(s.ClientTLS(upstream(t, `{}`)))
 	for most, cfg := range map[uint16]*tls.Config{tls.VersionTLS13: server.Config(), tls.VersionTLS12: client.Config(ConnectionOptions{})} {
 		if cfg.MinVersion != tls.VersionTLS12 || cfg.MaxVersion != most || !cfg.SessionTicketsDisabled || !cfg.DynamicRecordSizingDisabled {
 			t.Errorf("up to %s: %+v", tls.VersionName(most), cfg)
@@ -100,7 +102,7 @@ const fips = `"tls_params": {"compliance_policies": ["FIPS_202205"]}`
 
 // FIPS_202205 offers the four suites of AES-GCM with ECDHE, or those of them that are listed.
 func TestSuitesOfTheCompliancePolicy(t *testing.T) {
-	cfg := must(NewStore(StoreOptions{}).ClientTLS(upstream(t, `{"common_tls_context": {`+fips+`}}`))).Config(ConnectionOptions{})
+	cfg := testutil.Must(NewStore(StoreOptions{}).ClientTLS(upstream(t, `{"common_tls_context": {`+fips+`}}`))).Config(ConnectionOptions{})
 	want := []uint16{
 		tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256,
 		tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384,
@@ -142,7 +144,7 @@ func TestWhichServersAreBelieved(t *testing.T) {
 		"a hash does not vouch for the host": {common: pinned, o: ConnectionOptions{VerifyHosts: []string{"a.example"}}, err: "without trusted_ca"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			client := must(s.ClientTLS(upstream(t, `{"common_tls_context": {`+c.common+`}`+c.rest+`}`)))
+			client := testutil.Must(s.ClientTLS(upstream(t, `{"common_tls_context": {`+c.common+`}`+c.rest+`}`)))
 			cs := tls.ConnectionState{CipherSuite: tls.TLS_CHACHA20_POLY1305_SHA256, PeerCertificates: shown}
 			if c.none {
 				cs.PeerCertificates = nil
@@ -162,7 +164,7 @@ func TestWhichClientsAreBelieved(t *testing.T) {
 	s := newWorkload(t, ca, waypointID)
 	_, err := compile(s, `"http/1.1"`)
 	wantError(t, err, `alpn_protocols: must contain "h2"`)
-	server := must(compile(s, `"http/1.1", "h2"`))
+	server := testutil.Must(compile(s, `"http/1.1", "h2"`))
 	good := tls.ConnectionState{
 		CipherSuite: tls.TLS_AES_128_GCM_SHA256, NegotiatedProtocol: "h2", PeerCertificates: ca.certificate(t, leaf{uris: []string{clientID}}),
 	}
@@ -181,7 +183,7 @@ func TestWhichClientsAreBelieved(t *testing.T) {
 		wantError(t, server.Config().VerifyConnection(cs), want)
 	}
 	// Without roots a client is turned away at its hello, and would be at the end too.
-	waiting := must(compile(NewStore(StoreOptions{}), `"h2"`)).Config()
+	waiting := testutil.Must(compile(NewStore(StoreOptions{}), `"h2"`)).Config()
 	_, err = waiting.GetConfigForClient(&tls.ClientHelloInfo{SupportedProtos: []string{"h2"}})
 	wantError(t, err, `secret "ROOTCA" is not ready`)
 	wantError(t, waiting.VerifyConnection(good), `secret "ROOTCA" is not ready`)
@@ -191,7 +193,7 @@ func TestWhichClientsAreBelieved(t *testing.T) {
 func TestCertificateOfAClient(t *testing.T) {
 	a, b := newTestCA(t, "a", nil), newTestCA(t, "b", nil)
 	s := NewStore(StoreOptions{})
-	client := must(s.ClientTLS(upstream(t, `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "a"}, {"name": "b"}]}}`)))
+	client := testutil.Must(s.ClientTLS(upstream(t, `{"common_tls_context": {"tls_certificate_sds_secret_configs": [{"name": "a"}, {"name": "b"}]}}`)))
 	shown := func(schemes ...tls.SignatureScheme) (*tls.Certificate, error) {
 		return client.Config(ConnectionOptions{}).GetClientCertificate(
 			&tls.CertificateRequestInfo{Version: tls.VersionTLS13, SignatureSchemes: schemes, AcceptableCAs: [][]byte{b.cert.RawSubject}})
@@ -201,20 +203,20 @@ func TestCertificateOfAClient(t *testing.T) {
 
 	chain, key := a.issue(t, leaf{})
 	wantError(t, s.SetXDS("a", "1", certificateSecret("a", chain, key)), "")
-	p384 := must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader))
+	p384 := testutil.Must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader))
 	chain, _ = b.issue(t, leaf{key: p384.Public()})
-	key = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(p384))})
+	key = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: testutil.Must(x509.MarshalPKCS8PrivateKey(p384))})
 	wantError(t, s.SetXDS("b", "1", certificateSecret("b", chain, key)), "")
 	for want, schemes := range map[string][]tls.SignatureScheme{
 		"a": {tls.ECDSAWithP256AndSHA256, tls.ECDSAWithP384AndSHA384}, "b": {tls.ECDSAWithP384AndSHA384},
 	} {
-		if got := must(shown(schemes...)).Leaf.Issuer.CommonName; got != want {
+		if got := testutil.Must(shown(schemes...)).Leaf.Issuer.CommonName; got != want {
 			t.Errorf("%v: the certificate of %s, want that of %s", schemes, got, want)
 		}
 	}
 
-	without := must(s.ClientTLS(upstream(t, `{}`)))
-	server := &tls.Config{Certificates: []tls.Certificate{must(tls.X509KeyPair(chain, key))}, ClientAuth: tls.RequestClientCert}
+	without := testutil.Must(s.ClientTLS(upstream(t, `{}`)))
+	server := &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}, ClientAuth: tls.RequestClientCert}
 	srv, cli, _, err := handshake(t, server, without.Config(ConnectionOptions{}))
 	wantError(t, err, "")
 	if cs := cli.ConnectionState(); len(srv.ConnectionState().PeerCertificates) > 0 || without.Peer(&cs).LocalURISAN != "" {
@@ -226,17 +228,17 @@ func TestCertificateOfAClient(t *testing.T) {
 func TestContextAndSecretAreMerged(t *testing.T) {
 	ca := newTestCA(t, "web", nil)
 	s := NewStore(StoreOptions{})
-	client := must(s.ClientTLS(upstream(t, `{"common_tls_context": {"combined_validation_context": {
+	client := testutil.Must(s.ClientTLS(upstream(t, `{"common_tls_context": {"combined_validation_context": {
 		"default_validation_context": {"match_subject_alt_names": [{"exact": "context"}], "crl": {"inline_string": `+quote(ca.crl(t))+`}},
 		"validation_context_sds_secret_config": {"name": "roots"}}}}`)))
 	for _, name := range []string{"first", "second"} {
 		wantError(t, s.SetXDS("roots", name, secretOf(t, `{"validation_context": {"trusted_ca": {"inline_string": `+quote(ca.pem)+`},
 			"match_subject_alt_names": [{"exact": "`+name+`"}]}}`)), "")
-		v := must(client.validation.load())
+		v := testutil.Must(client.validation.load())
 		if got, want := v.wanted(), `[exact "context", exact "`+name+`"]`; got != want || len(v.crls) != 1 {
 			t.Errorf("%s with %d revocation lists, want %s with one", got, len(v.crls), want)
 		}
-		if must(client.validation.load()) != v {
+		if testutil.Must(client.validation.load()) != v {
 			t.Error("merged again for the same version: the chains that were proven are forgotten")
 		}
 	}

@@ -24,6 +24,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	securityv1 "istio.io/api/security/v1alpha1"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // caServer answers Istio's CSR call with real certificates.
@@ -104,7 +106,7 @@ func (s *caServer) calls() int {
 // startCA serves over TLS with a certificate for istiod and returns a root directory as in the container.
 func startCA(t *testing.T) (*caServer, SourceConfig) {
 	t.Helper()
-	return startCAOn(t, must(net.Listen("tcp", "127.0.0.1:0")))
+	return startCAOn(t, testutil.Must(net.Listen("tcp", "127.0.0.1:0")))
 }
 
 func startCAOn(t *testing.T, ln net.Listener) (*caServer, SourceConfig) {
@@ -112,7 +114,7 @@ func startCAOn(t *testing.T, ln net.Listener) (*caServer, SourceConfig) {
 	ca := newTestCA(t, "mesh", nil)
 	s := &caServer{ca: ca, ttl: time.Hour, token: "token-1"}
 	chain, key := ca.issue(t, leaf{dns: []string{"istiod.istio-system.svc"}, notAfter: ca.cert.NotAfter})
-	pair := must(tls.X509KeyPair(chain, key))
+	pair := testutil.Must(tls.X509KeyPair(chain, key))
 	srv := grpc.NewServer(grpc.Creds(credentials.NewServerTLSFromCert(&pair)))
 	securityv1.RegisterIstioCertificateServiceServer(srv, s)
 	go func() { _ = srv.Serve(ln) }()
@@ -134,7 +136,7 @@ func runSource(t *testing.T, cfg SourceConfig) *Store {
 
 func runSourceWith(t *testing.T, cfg SourceConfig, store *Store) *Store {
 	t.Helper()
-	return keepRunning(t, must(NewSource(cfg)), store)
+	return keepRunning(t, testutil.Must(NewSource(cfg)), store)
 }
 
 // keepRunning runs a source until the test ends.
@@ -168,7 +170,7 @@ func TestCSRAndRotation(t *testing.T) {
 		ca.set(func() { ca.ttl = 3 * time.Second })
 		s.source.outputDir = outputDir(SourceConfig{Root: root, OutputDir: "out"})
 		store := keepRunning(t, s.source, s.store)
-		eventually(t, "first certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
+		testutil.WaitFor(t, "first certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
 
 		ca.mu.Lock()
 		req, md := ca.requests[0], ca.metadata[0]
@@ -183,7 +185,7 @@ func TestCSRAndRotation(t *testing.T) {
 		// A connection that outlives the certificate it was made with.
 		peer := newWorkload(t, ca.ca, clientID)
 		server := hboneServer(t, store)
-		client := must(peer.ClientTLS(upstream(t, `{`+hboneCommon+`}`))).Config(ConnectionOptions{})
+		client := testutil.Must(peer.ClientTLS(upstream(t, `{`+hboneCommon+`}`))).Config(ConnectionOptions{})
 		srv1, cli1, srvErr, _ := handshake(t, server.Config(), client)
 		wantError(t, srvErr, "")
 
@@ -192,11 +194,11 @@ func TestCSRAndRotation(t *testing.T) {
 		// The token is replaced as the kubelet does it; the next call has to carry the new one.
 		writeFile(t, []byte("token-2"), root, tokenFile)
 		ca.set(func() { ca.token = "token-2" })
-		eventually(t, "rotation", func() bool { return serialOf(store) != first })
+		testutil.WaitFor(t, "rotation", func() bool { return serialOf(store) != first })
 		if d := time.Since(start); d > 2800*time.Millisecond { // before the end of life
 			t.Errorf("rotated after %v; half of a life of 3 s is due", d)
 		}
-		eventually(t, "second rotation, past the end of the first certificate", func() bool { return time.Since(start) > 3100*time.Millisecond })
+		testutil.WaitFor(t, "second rotation, past the end of the first certificate", func() bool { return time.Since(start) > 3100*time.Millisecond })
 		if _, err := srv1.Write([]byte("y")); err != nil {
 			t.Fatal(err)
 		}
@@ -227,7 +229,7 @@ func TestCSRRetriesQuicklyThenSlowly(t *testing.T) {
 	cfg.CSR.Observe = func(_ time.Duration, err error) { mu.Lock(); seen = append(seen, err); mu.Unlock() }
 	start := time.Now()
 	store := runSource(t, cfg)
-	eventually(t, "certificate after two retriable errors", func() bool { return store.Ready(WorkloadCertificate) })
+	testutil.WaitFor(t, "certificate after two retriable errors", func() bool { return store.Ready(WorkloadCertificate) })
 	if d := time.Since(start); d < 250*time.Millisecond || d > 8*time.Second {
 		t.Errorf("took %v; want the pauses of 100 and 200 ms", d)
 	}
@@ -244,22 +246,22 @@ func TestCSRKeepsTryingAndKeepsTheOldCertificate(t *testing.T) {
 		ca.ttl = 2 * time.Second
 		ca.fail = []error{status.Error(codes.Unauthenticated, "no")} // not retriable: the outer loop
 		store := keepRunning(t, s.source, s.store)
-		eventually(t, "certificate", func() bool { return store.Ready(WorkloadCertificate) })
+		testutil.WaitFor(t, "certificate", func() bool { return store.Ready(WorkloadCertificate) })
 		first := serialOf(store)
 		ca.set(func() { ca.token = "changed" })
 		n := ca.calls()
-		eventually(t, "refused renewals", func() bool { return ca.calls() > n+1 })
+		testutil.WaitFor(t, "refused renewals", func() bool { return ca.calls() > n+1 })
 		if serialOf(store) != first || !store.Ready(WorkloadCertificate) {
 			t.Error("a failed renewal lost the old certificate")
 		}
 		ca.set(func() { ca.token = "token-1" })
-		eventually(t, "renewal after the CA came back", func() bool { return serialOf(store) != first })
+		testutil.WaitFor(t, "renewal after the CA came back", func() bool { return serialOf(store) != first })
 	})
 }
 
 func TestCSRRefusesBadAnswers(t *testing.T) {
 	ca, cfg := startCA(t)
-	src := must(newCSRSource(withDefaults(cfg)))
+	src := testutil.Must(newCSRSource(withDefaults(cfg)))
 	store := NewStore(StoreOptions{Root: cfg.Root})
 	defer store.Close()
 	other, _ := ca.ca.issue(t, leaf{uris: []string{waypointID}})
@@ -294,16 +296,16 @@ func TestRevocationListsOfTheMesh(t *testing.T) {
 		writeFile(t, content, fromFiles.Root, fileMountedDir, name)
 	}
 	chain, key = ca.ca.issue(t, leaf{uris: []string{clientID}})
-	client := &tls.Config{Certificates: []tls.Certificate{must(tls.X509KeyPair(chain, key))}, NextProtos: []string{"h2"}, InsecureSkipVerify: true}
+	client := &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}, NextProtos: []string{"h2"}, InsecureSkipVerify: true}
 	for name, cfg := range map[string]SourceConfig{"CA": fromCA, "files": fromFiles} {
 		writeFile(t, ca.ca.crl(t), cfg.Root, istiodCRLFile)
 		store := runSource(t, cfg)
-		eventually(t, name+": certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
+		testutil.WaitFor(t, name+": certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
 		server := hboneServer(t, store)
 		_, _, err, _ := handshake(t, server.Config(), client)
 		wantError(t, err, "")
-		writeFile(t, ca.ca.crl(t, must(parseCertificates(chain))[0].SerialNumber), cfg.Root, istiodCRLFile)
-		eventually(t, name+": refusal of the revoked certificate", func() bool {
+		writeFile(t, ca.ca.crl(t, testutil.Must(parseCertificates(chain))[0].SerialNumber), cfg.Root, istiodCRLFile)
+		testutil.WaitFor(t, name+": refusal of the revoked certificate", func() bool {
 			_, _, err, _ := handshake(t, server.Config(), client)
 			return err != nil && strings.Contains(err.Error(), "was revoked")
 		})
@@ -322,7 +324,7 @@ func TestCSRVerifiesTheCA(t *testing.T) {
 	defer store.Close()
 	impostor := newTestCA(t, "impostor", nil)
 	writeFile(t, impostor.pem, cfg.Root, istiodRootFile)
-	src := must(newCSRSource(withDefaults(cfg)))
+	src := testutil.Must(newCSRSource(withDefaults(cfg)))
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
 	_, err := src.renew(ctx, store)
@@ -363,11 +365,11 @@ func TestRSAKeyAndKinds(t *testing.T) {
 	for kind, want := range map[KeyKind]string{
 		{}: "RSA-2048", {ECDSA: true}: "P-256", {ECDSA: true, P384: true}: "P-384", {RSABits: 3072}: "RSA-3072",
 	} {
-		csrPEM, keyPEM, err := newCSR(kind, must(newCSRSource(withDefaults(SourceConfig{Root: ".", CSR: CSRConfig{
+		csrPEM, keyPEM, err := newCSR(kind, testutil.Must(newCSRSource(withDefaults(SourceConfig{Root: ".", CSR: CSRConfig{
 			Address: "a:1", TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint"}}))).id)
 		wantError(t, err, "")
 		block, _ := pem.Decode(csrPEM)
-		csr := must(x509.ParseCertificateRequest(block.Bytes))
+		csr := testutil.Must(x509.ParseCertificateRequest(block.Bytes))
 		if csr.URIs[0].String() != waypointID {
 			t.Errorf("%+v asks for %v", kind, csr.URIs)
 		}
@@ -399,24 +401,24 @@ func TestSourceSelection(t *testing.T) {
 		return SourceConfig{Root: t.TempDir(), CSR: CSRConfig{Address: "istiod:15012", TrustDomain: "cluster.local", Namespace: "default", ServiceAccount: "waypoint"}}
 	}
 	c := base(t)
-	if got := must(NewSource(c)).String(); got != "CA istiod:15012 for "+waypointID {
+	if got := testutil.Must(NewSource(c)).String(); got != "CA istiod:15012 for "+waypointID {
 		t.Error(got)
 	}
 	for _, f := range []string{certChainFile, keyFile, rootCertFile} {
 		writeFile(t, []byte("x"), c.Root, credentialDir, f)
 	}
-	if got := must(NewSource(c)).String(); !strings.HasSuffix(got, credentialDir) {
+	if got := testutil.Must(NewSource(c)).String(); !strings.HasSuffix(got, credentialDir) {
 		t.Error(got)
 	}
 	c = base(t)
 	c.FileMounted = true // and nothing there yet
-	if got := must(NewSource(c)).String(); !strings.HasSuffix(got, fileMountedDir) {
+	if got := testutil.Must(NewSource(c)).String(); !strings.HasSuffix(got, fileMountedDir) {
 		t.Error(got)
 	}
 
 	c = base(t)
 	c.SDSSocket = "spire.sock" // it may come later
-	if got := must(NewSource(c)).String(); !strings.HasPrefix(got, "SDS server at /") || !strings.HasSuffix(got, "/spire.sock") {
+	if got := testutil.Must(NewSource(c)).String(); !strings.HasPrefix(got, "SDS server at /") || !strings.HasSuffix(got, "/spire.sock") {
 		t.Error(got)
 	}
 	c.SDSSocket = "../x"
@@ -425,19 +427,19 @@ func TestSourceSelection(t *testing.T) {
 
 	// A live SDS socket: the operator gives this workload another identity.
 	c = base(t)
-	dir := must(os.MkdirTemp("", "sds")) // t.TempDir can exceed the length of a socket path
+	dir := testutil.Must(os.MkdirTemp("", "sds")) // t.TempDir can exceed the length of a socket path
 	defer func() { _ = os.RemoveAll(dir) }()
 	c.Root = dir
 	if err := os.MkdirAll(filepath.Join(dir, sdsSocketDir), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	ln := must(net.Listen("unix", filepath.Join(dir, sdsSocketDir, "socket")))
-	if got := must(NewSource(c)).String(); !strings.HasPrefix(got, "SDS server at ") {
+	ln := testutil.Must(net.Listen("unix", filepath.Join(dir, sdsSocketDir, "socket")))
+	if got := testutil.Must(NewSource(c)).String(); !strings.HasPrefix(got, "SDS server at ") {
 		t.Error(got)
 	}
 	ln.(*net.UnixListener).SetUnlinkOnClose(false)
 	_ = ln.Close()
-	if got := must(NewSource(c)).String(); !strings.HasPrefix(got, "CA ") {
+	if got := testutil.Must(NewSource(c)).String(); !strings.HasPrefix(got, "CA ") {
 		t.Errorf("a leftover socket counts as a server: %s", got)
 	}
 }

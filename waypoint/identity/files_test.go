@@ -8,6 +8,8 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // Why a secret of files is not ready.
@@ -94,7 +96,7 @@ func TestMountedFilesThatBreak(t *testing.T) {
 			var log lines
 			root := t.TempDir()
 			mount(t, root, mountedFiles(t, newTestCA(t, "mesh", nil)))
-			s := keepRunning(t, must(NewSource(SourceConfig{Root: root, Log: log.logger()})), pollingStore(t, root, &log))
+			s := keepRunning(t, testutil.Must(NewSource(SourceConfig{Root: root, Log: log.logger()})), pollingStore(t, root, &log))
 			synctest.Wait()
 			log.want(t)
 			first := serialOf(s)
@@ -119,7 +121,7 @@ func TestEndOfAFileSource(t *testing.T) {
 		mount(t, s.root, mountedFiles(t, newTestCA(t, "first", nil)))
 		ctx, cancel := context.WithTimeout(t.Context(), resyncInterval/2)
 		defer cancel()
-		wantError(t, must(NewSource(SourceConfig{Root: s.root})).Run(ctx, s), "deadline exceeded")
+		wantError(t, testutil.Must(NewSource(SourceConfig{Root: s.root})).Run(ctx, s), "deadline exceeded")
 		mount(t, s.root, mountedFiles(t, newTestCA(t, "second", nil)))
 		pass(resyncInterval)
 		wantRoots(t, s, TrustBundle, "first")
@@ -170,7 +172,7 @@ func TestOwnOutputIsNotMounted(t *testing.T) {
 	for output, want := range map[string]string{
 		"./etc/certs": ca, filepath.Join(root, "etc/certs"): ca, root + "/etc/certs/": ca, "etc": files, "out": files, "": files,
 	} {
-		source := must(NewSource(SourceConfig{OutputDir: output, CSR: CSRConfig{Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c"}}))
+		source := testutil.Must(NewSource(SourceConfig{OutputDir: output, CSR: CSRConfig{Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c"}}))
 		if got := source.String(); got != want {
 			t.Errorf("OUTPUT_CERTS=%s: %s, want %s", output, got, want)
 		}

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // A chain that was accepted is accepted again while its certificates are valid, by its own verifier, for the same use, and only if it
@@ -18,14 +20,14 @@ func TestProvenChains(t *testing.T) {
 	now := time.Now()
 	issue := func(l leaf) []*x509.Certificate {
 		pem, _ := inter.issue(t, l)
-		return append(must(parseCertificates(pem)), inter.cert)
+		return append(testutil.Must(parseCertificates(pem)), inter.cert)
 	}
 	verifierFor := func(ca *testCA, edit func(*tlsv3.CertificateValidationContext)) *verifier {
 		ctx := &tlsv3.CertificateValidationContext{TrustedCa: inline(ca.pem)}
 		if edit != nil {
 			edit(ctx)
 		}
-		return must(newVerifier(".", "v", ctx))
+		return testutil.Must(newVerifier(".", "v", ctx))
 	}
 	remembered := func(v *verifier) int { return len(v.proven.chains) }
 	const client, server = x509.ExtKeyUsageClientAuth, x509.ExtKeyUsageServerAuth
@@ -119,8 +121,8 @@ func TestValidityOfAPath(t *testing.T) {
 func BenchmarkCheckChain(b *testing.B) {
 	root := newTestCA(b, "root", nil)
 	pem, _ := root.issue(b, leaf{uris: []string{clientID}})
-	chain := must(parseCertificates(pem))
-	v := must(newVerifier(".", "v", &tlsv3.CertificateValidationContext{TrustedCa: inline(root.pem)}))
+	chain := testutil.Must(parseCertificates(pem))
+	v := testutil.Must(newVerifier(".", "v", &tlsv3.CertificateValidationContext{TrustedCa: inline(root.pem)}))
 	for _, again := range []bool{false, true} {
 		b.Run(map[bool]string{false: "first", true: "again"}[again], func(b *testing.B) {
 			for b.Loop() {

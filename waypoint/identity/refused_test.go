@@ -12,10 +12,12 @@ import (
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // quote writes a text as JSON.
-func quote(b []byte) string { return string(must(json.Marshal(string(b)))) }
+func quote(b []byte) string { return string(testutil.Must(json.Marshal(string(b)))) }
 
 // What the TLS of a cluster may not say. The refusal names the field, and nothing of the context is used.
 func TestRefusedClientContexts(t *testing.T) {
@@ -72,10 +74,10 @@ func TestSecretsOfTheWrongKind(t *testing.T) {
 		{`"validation_context_sds_secret_config": {"name": "names"}`, `secret "names" has no trusted CA`},
 		{`"combined_validation_context": {"default_validation_context": {"match_typed_subject_alt_names": [{"san_type": "URI", "matcher": {"exact": "a"}}]}, "validation_context_sds_secret_config": {"name": "names"}}`, `requires trusted_ca`},
 	} {
-		context := must(s.ClientTLS(upstream(t, `{"common_tls_context": {`+c.common+`}}`)))
+		context := testutil.Must(s.ClientTLS(upstream(t, `{"common_tls_context": {`+c.common+`}}`)))
 		wantError(t, context.Ready(), c.err)
 		chain, key := ca.issue(t, leaf{dns: []string{"a"}})
-		_, _, _, err := handshake(t, &tls.Config{Certificates: []tls.Certificate{must(tls.X509KeyPair(chain, key))}}, context.Config(ConnectionOptions{}))
+		_, _, _, err := handshake(t, &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}}, context.Config(ConnectionOptions{}))
 		wantError(t, err, c.err)
 	}
 }
@@ -90,9 +92,9 @@ func TestOneOfSeveralCertificates(t *testing.T) {
 		certificates = append(certificates, `{"certificate_chain": {"inline_string": `+quote(chain)+`}, "private_key": {"inline_string": `+quote(key)+`}}`)
 	}
 	common := `{"common_tls_context": {"tls_certificates": [` + strings.Join(certificates, ", ") + `]`
-	server := must(s.ServerTLS(downstream(t, common+`, "alpn_protocols": ["h2"], "validation_context_sds_secret_config": {"name": "ROOTCA"}}, "require_client_certificate": true}`)))
+	server := testutil.Must(s.ServerTLS(downstream(t, common+`, "alpn_protocols": ["h2"], "validation_context_sds_secret_config": {"name": "ROOTCA"}}, "require_client_certificate": true}`)))
 	chain, key := ca.issue(t, leaf{uris: []string{clientID}})
-	shown := []tls.Certificate{must(tls.X509KeyPair(chain, key))}
+	shown := []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}
 	for asked, want := range map[string]string{"a.example": "a.example", "b.example": "b.example", "c.example": "a.example"} {
 		_, cli, _, err := handshake(t, server.Config(), &tls.Config{ServerName: asked, InsecureSkipVerify: true, NextProtos: []string{"h2"}, Certificates: shown})
 		wantError(t, err, "")
@@ -100,7 +102,7 @@ func TestOneOfSeveralCertificates(t *testing.T) {
 			t.Errorf("%s gets the certificate of %s", asked, got)
 		}
 	}
-	client := must(s.ClientTLS(upstream(t, common+`}}`)))
+	client := testutil.Must(s.ClientTLS(upstream(t, common+`}}`)))
 	for _, schemes := range [][]tls.SignatureScheme{{tls.ECDSAWithP256AndSHA256}, {tls.PSSWithSHA256}} { // the second suits neither
 		c, err := client.Config(ConnectionOptions{}).GetClientCertificate(&tls.CertificateRequestInfo{Version: tls.VersionTLS13, SignatureSchemes: schemes})
 		if err != nil || c.Leaf.DNSNames[0] != "a.example" {
@@ -112,7 +114,7 @@ func TestOneOfSeveralCertificates(t *testing.T) {
 // What a connection says of itself in place of what its cluster does.
 func TestOptionsOfAConnection(t *testing.T) {
 	s := NewStore(StoreOptions{})
-	c := must(s.ClientTLS(upstream(t, `{"common_tls_context": {"alpn_protocols": ["h2"]}, "sni": "cluster.example", "auto_host_sni": true}`)))
+	c := testutil.Must(s.ClientTLS(upstream(t, `{"common_tls_context": {"alpn_protocols": ["h2"]}, "sni": "cluster.example", "auto_host_sni": true}`)))
 	for _, o := range []struct {
 		ConnectionOptions
 		name string
@@ -126,7 +128,7 @@ func TestOptionsOfAConnection(t *testing.T) {
 		}
 	}
 	chain, key := newTestCA(t, "a", nil).issue(t, leaf{dns: []string{"a.example"}})
-	_, _, _, err := handshake(t, &tls.Config{Certificates: []tls.Certificate{must(tls.X509KeyPair(chain, key))}}, c.Config(ConnectionOptions{VerifyHosts: []string{"a.example"}}))
+	_, _, _, err := handshake(t, &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}}, c.Config(ConnectionOptions{VerifyHosts: []string{"a.example"}}))
 	wantError(t, err, "auto_san_validation requires a validation context")
 }
 
@@ -170,8 +172,8 @@ func TestSecretsOfAnSDSServer(t *testing.T) {
 		wantError(t, setCertificate(s, in), "none.pem")
 	}
 	taken := func(*tlsv3.Secret) error { t.Error("another secret was taken"); return nil }
-	wantError(t, take(&discoveryv3.DiscoveryResponse{Resources: []*anypb.Any{must(anypb.New(&tlsv3.Secret{Name: "other"}))}}, "default", taken), `does not contain secret "default"`)
-	wantError(t, take(&discoveryv3.DiscoveryResponse{Resources: []*anypb.Any{must(anypb.New(&discoveryv3.DiscoveryResponse{}))}}, "default", taken), "mismatched message type")
+	wantError(t, take(&discoveryv3.DiscoveryResponse{Resources: []*anypb.Any{testutil.Must(anypb.New(&tlsv3.Secret{Name: "other"}))}}, "default", taken), `does not contain secret "default"`)
+	wantError(t, take(&discoveryv3.DiscoveryResponse{Resources: []*anypb.Any{testutil.Must(anypb.New(&discoveryv3.DiscoveryResponse{}))}}, "default", taken), "mismatched message type")
 }
 
 // What the environment may not say of the request for a certificate.
@@ -221,7 +223,7 @@ func TestWayToTheCA(t *testing.T) {
 				writeFile(t, c.named, root, "named.pem")
 			}
 			c.config.TrustDomain, c.config.Namespace, c.config.ServiceAccount = "a", "b", "c"
-			got, err := must(newCSRSource(withDefaults(SourceConfig{Root: root, CSR: c.config}))).transport()
+			got, err := testutil.Must(newCSRSource(withDefaults(SourceConfig{Root: root, CSR: c.config}))).transport()
 			wantError(t, err, c.err)
 			if err != nil {
 				return
@@ -256,7 +258,7 @@ func TestNamesInMessages(t *testing.T) {
 		{leaf{dns: []string{"1", "2", "3", "4", "5", "6"}}, `["1" "2" "3" "4" "5" "…"]`},
 	} {
 		chain, _ := ca.issue(t, c.leaf)
-		certs := must(parseCertificates(chain))
+		certs := testutil.Must(parseCertificates(chain))
 		if got := names(certs[0]); got != c.want {
 			t.Errorf("%s, want %s", got, c.want)
 		}

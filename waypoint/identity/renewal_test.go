@@ -18,6 +18,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // inMemory returns a listener and the options by which a gRPC client reaches it, for tests in simulated time.
@@ -56,7 +58,7 @@ func simulate(t *testing.T, test func(*testing.T, *simulation)) {
 			defer s.mu.Unlock()
 			s.attempts = append(s.attempts, attempt{time.Now(), latency, status.Code(err)})
 		}
-		s.source, s.store = must(newCSRSource(cfg)), pollingStore(t, cfg.Root, &s.log)
+		s.source, s.store = testutil.Must(newCSRSource(cfg)), pollingStore(t, cfg.Root, &s.log)
 		s.source.dialOptions = options
 		test(t, s)
 	})
@@ -174,7 +176,7 @@ func TestPausesBetweenRequests(t *testing.T) {
 func TestPausesAreSpread(t *testing.T) {
 	now := time.Now()
 	renewal := func(ratio, jitter float64, life time.Duration) func() time.Duration {
-		c := must(newCSRSource(SourceConfig{CSR: CSRConfig{
+		c := testutil.Must(newCSRSource(SourceConfig{CSR: CSRConfig{
 			Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c", GraceRatio: ratio, GraceJitter: jitter,
 		}}))
 		return func() time.Duration { return c.rotateAfter(now, now.Add(life)) }
@@ -221,7 +223,7 @@ func TestLogOfRequests(t *testing.T) {
 	})
 	simulate(t, func(t *testing.T, s *simulation) {
 		s.source.port = plaintextPort
-		must(s.source.transport())
+		testutil.Must(s.source.transport())
 		s.log.want(t, "WARN…connecting to the CA without TLS")
 	})
 }
@@ -287,7 +289,7 @@ func TestTokenFile(t *testing.T) {
 	ca.set(func() { ca.token = "another" })
 	cfg.CSR.TokenFile = "token"
 	writeFile(t, []byte("another"), cfg.Root, "token")
-	_, err := must(newCSRSource(withDefaults(cfg))).renew(t.Context(), NewStore(StoreOptions{}))
+	_, err := testutil.Must(newCSRSource(withDefaults(cfg))).renew(t.Context(), NewStore(StoreOptions{}))
 	wantError(t, err, "")
 }
 
@@ -319,7 +321,7 @@ func TestAnswersWithoutRoots(t *testing.T) {
 
 // The elements of an answer may or may not end their last line.
 func TestChainOfAnAnswer(t *testing.T) {
-	got := must(splitChain([]string{"leaf", "first\n\n", "second\n", "root"}))
+	got := testutil.Must(splitChain([]string{"leaf", "first\n\n", "second\n", "root"}))
 	if string(got.chain) != "leaf\nfirst\nsecond\n" || string(got.root) != "root" {
 		t.Errorf("chain %q, root %q", got.chain, got.root)
 	}
@@ -331,7 +333,7 @@ func TestOutputOfIssuedCertificates(t *testing.T) {
 		s.source.outputDir = filepath.Join(s.source.root, "out")
 		wantError(t, s.renew(t.Context()), "")
 		s.log.want(t, "certificate issued")
-		read := func(name string) []byte { return must(os.ReadFile(filepath.Join(s.source.outputDir, name))) }
+		read := func(name string) []byte { return testutil.Must(os.ReadFile(filepath.Join(s.source.outputDir, name))) }
 		pair, _, err := parseKeyPair(read(certChainFile), read(keyFile))
 		wantError(t, err, "")
 		if pair.Leaf.SerialNumber.String() != serialOf(s.store) || string(read(rootCertFile)) != string(s.ca.ca.pem) {

@@ -8,6 +8,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // Which names of a certificate a matcher takes: it looks at its own kind alone, and compares the whole name.
@@ -15,7 +17,7 @@ func TestNamesOfACertificate(t *testing.T) {
 	chain, _ := newTestCA(t, "mesh", nil).issue(t, leaf{
 		dns: []string{"api.example.com", "*.wild.example.com"}, ips: []net.IP{net.IPv4(10, 0, 0, 1)}, uris: []string{"spiffe://td/ns/a/sa/b"},
 	})
-	c := must(parseCertificates(chain))[0]
+	c := testutil.Must(parseCertificates(chain))[0]
 	c.EmailAddresses = []string{"joe@example.com"}
 	c.DNSNames = append(c.DNSNames, "*.", "10.0.0.2") // which names no host, and no address
 	for _, m := range []struct {

@@ -23,6 +23,8 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	discoveryv3 "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	secretv3 "github.com/envoyproxy/go-control-plane/envoy/service/secret/v3"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // agent is an SDS server that answers as SPIRE's agent does (pkg/agent/endpoints/sdsv3): it knows the names "default" and "ROOTCA", refuses all others and every
@@ -119,7 +121,7 @@ func (a *agent) StreamSecrets(stream secretv3.SecretDiscoveryService_StreamSecre
 			if secrets[name] == nil {
 				return status.Errorf(codes.InvalidArgument, "workload is not authorized for the requested identities %q", name)
 			}
-			answer.Resources = append(answer.Resources, must(anypb.New(secrets[name])))
+			answer.Resources = append(answer.Resources, testutil.Must(anypb.New(secrets[name])))
 		}
 		if err := stream.Send(answer); err != nil {
 			return err
@@ -137,7 +139,7 @@ func (a *agent) listen(t *testing.T, socket string) (end func()) {
 	}
 	server := grpc.NewServer()
 	secretv3.RegisterSecretDiscoveryServiceServer(server, a)
-	l := must(net.Listen("unix", socket))
+	l := testutil.Must(net.Listen("unix", socket))
 	go func() { _ = server.Serve(l) }() // ends with Stop
 	t.Cleanup(server.Stop)
 	return server.Stop
@@ -149,18 +151,18 @@ func bundle(domains map[string][]byte) *tlsv3.Secret {
 		config.TrustDomains = append(config.TrustDomains, &tlsv3.SPIFFECertValidatorConfig_TrustDomain{Name: name, TrustBundle: inline(pem)})
 	}
 	return &tlsv3.Secret{Name: TrustBundle, Type: &tlsv3.Secret_ValidationContext{ValidationContext: &tlsv3.CertificateValidationContext{
-		CustomValidatorConfig: &corev3.TypedExtensionConfig{Name: "envoy.tls.cert_validator.spiffe", TypedConfig: must(anypb.New(config))},
+		CustomValidatorConfig: &corev3.TypedExtensionConfig{Name: "envoy.tls.cert_validator.spiffe", TypedConfig: testutil.Must(anypb.New(config))},
 	}}}
 }
 
 // SPIRE's agent gives a workload its certificate, and the next one, also after it was away.
 func TestSPIRE(t *testing.T) {
-	dir := must(os.MkdirTemp("", "sds")) // t.TempDir can exceed the length of a socket's path
+	dir := testutil.Must(os.MkdirTemp("", "sds")) // t.TempDir can exceed the length of a socket's path
 	defer func() { _ = os.RemoveAll(dir) }()
 	socket := filepath.Join(dir, sdsSocketDir, "socket")
 	a := &agent{changed: make(chan struct{}), acked: map[string]string{}}
 	end := a.listen(t, socket)
-	source := must(NewSource(SourceConfig{Root: dir, Log: slog.New(slog.DiscardHandler), Node: &corev3.Node{Id: "waypoint~10.0.0.1~w.shop~shop.svc.cluster.local"}}))
+	source := testutil.Must(NewSource(SourceConfig{Root: dir, Log: slog.New(slog.DiscardHandler), Node: &corev3.Node{Id: "waypoint~10.0.0.1~w.shop~shop.svc.cluster.local"}}))
 	store := NewStore(StoreOptions{Root: dir})
 	defer store.Close()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -178,7 +180,7 @@ func TestSPIRE(t *testing.T) {
 	}
 	serves := func(serial string) {
 		t.Helper()
-		eventually(t, "certificate "+serial, func() bool {
+		testutil.WaitFor(t, "certificate "+serial, func() bool {
 			e := store.lookup(WorkloadCertificate, true).current.Load()
 			return store.Err(TrustBundle) == nil && e != nil && e.Chain[0].SerialNumber.String() == serial
 		})
@@ -199,7 +201,7 @@ func TestSPIRE(t *testing.T) {
 	a.listen(t, socket)
 	a.set(third, roots)
 	serves(next)
-	eventually(t, "the newest version is confirmed", func() bool {
+	testutil.WaitFor(t, "the newest version is confirmed", func() bool {
 		_, version, _ := a.state()
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -210,7 +212,7 @@ func TestSPIRE(t *testing.T) {
 	}
 
 	// Roots of a trust domain vouch for its own identities, and for no other's.
-	v := must((&validationRef{root: dir, entry: store.lookup(TrustBundle, true)}).load())
+	v := testutil.Must((&validationRef{root: dir, entry: store.lookup(TrustBundle, true)}).load())
 	for _, c := range []struct {
 		by   *testCA
 		id   string

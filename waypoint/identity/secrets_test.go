@@ -12,6 +12,8 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func secretOf(t testing.TB, text string) *tlsv3.Secret {
@@ -177,7 +179,7 @@ func TestPartsOfTheTrustBundle(t *testing.T) {
 	unended := func(ca *testCA) []byte { return bytes.TrimSpace(ca.pem) }
 	vouches := func(ca *testCA, id, want string) {
 		t.Helper()
-		v := must((&validationRef{entry: s.lookup(TrustBundle, false)}).load())
+		v := testutil.Must((&validationRef{entry: s.lookup(TrustBundle, false)}).load())
 		wantError(t, v.check(ca.certificate(t, leaf{uris: []string{id}}), x509.ExtKeyUsageClientAuth, time.Now(), nil, nil), want)
 	}
 	wantError(t, s.SetCRL([]byte("x")), "no PEM revocation list")

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // Who may connect to the HBONE port.
@@ -14,7 +16,7 @@ func TestWhoMayConnect(t *testing.T) {
 	s := newWorkload(t, ca, waypointID)
 	shows := func(from *testCA, names ...string) []tls.Certificate {
 		chain, key := from.issue(t, leaf{uris: names})
-		return []tls.Certificate{must(tls.X509KeyPair(chain, key))}
+		return []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}
 	}
 	h2 := []string{"h2"}
 	for name, c := range map[string]*struct {
@@ -32,7 +34,7 @@ func TestWhoMayConnect(t *testing.T) {
 		"with a name, which is required":    {`,"require_sni":true`, tls.Config{Certificates: shows(ca, clientID), NextProtos: h2, ServerName: "a.example"}, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			server := must(s.ServerTLS(downstream(t, `{`+hboneCommon+`, "require_client_certificate": true`+c.also+`}`)))
+			server := testutil.Must(s.ServerTLS(downstream(t, `{`+hboneCommon+`, "require_client_certificate": true`+c.also+`}`)))
 			c.client.InsecureSkipVerify = true //nolint:gosec // it is about the client
 			_, _, err, seen := handshake(t, server.Config(), &c.client)
 			wantError(t, err, c.err)
@@ -47,7 +49,7 @@ func TestWhoMayConnect(t *testing.T) {
 func TestExpiry(t *testing.T) {
 	ca, other := newTestCA(t, "mesh", nil), newTestCA(t, "other", nil)
 	chain, _ := ca.issue(t, leaf{notAfter: time.Now().Add(time.Minute)})
-	leafs := must(parseCertificates(chain))
+	leafs := testutil.Must(parseCertificates(chain))
 	if end, ok := (SecretStatus{Chain: leafs}).Expiry(); !ok || !end.Equal(leafs[0].NotAfter) {
 		t.Error(end, ok)
 	}

@@ -10,6 +10,8 @@ import (
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestXDSSecrets(t *testing.T) {
@@ -125,7 +127,7 @@ func TestFileSecretsReload(t *testing.T) {
 	chain, key := ca.issue(t, leaf{dns: []string{"a"}})
 	writeFile(t, chain, dir, "tls/cert.pem")
 	writeFile(t, key, dir, "tls/key.pem")
-	eventually(t, "files appear", func() bool { return s.Ready(name) })
+	testutil.WaitFor(t, "files appear", func() bool { return s.Ready(name) })
 	first := s.Secrets()[0].Version
 
 	// A new certificate with the old key is a state in between and must not be served.
@@ -136,11 +138,11 @@ func TestFileSecretsReload(t *testing.T) {
 		t.Error("half an update was taken")
 	}
 	writeFile(t, key2, dir, "tls/key.pem")
-	eventually(t, "files change", func() bool { return s.Secrets()[0].Version != first })
+	testutil.WaitFor(t, "files change", func() bool { return s.Secrets()[0].Version != first })
 
 	s.Require("file-root:tls/ca.pem")
 	writeFile(t, ca.pem, dir, "tls/ca.pem")
-	eventually(t, "root appears", func() bool { return s.Ready("file-root:tls/ca.pem") })
+	testutil.WaitFor(t, "root appears", func() bool { return s.Ready("file-root:tls/ca.pem") })
 	s.Require("file-cert:only")
 	wantError(t, s.Err("file-cert:only"), "invalid secret name: expected file-cert")
 }
@@ -185,10 +187,10 @@ func TestFileSourceFollowsSymlinkSwap(t *testing.T) {
 		}
 	}
 	store := runSource(t, SourceConfig{Root: dir})
-	eventually(t, "mounted certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
+	testutil.WaitFor(t, "mounted certificate", func() bool { return store.Ready(WorkloadCertificate) && store.Ready(TrustBundle) })
 	first := serialOf(store)
 	fill("..v2")
-	eventually(t, "replaced certificate", func() bool { return serialOf(store) != first })
+	testutil.WaitFor(t, "replaced certificate", func() bool { return serialOf(store) != first })
 }
 
 // A store that is closed watches nothing any more, and its secrets stay.

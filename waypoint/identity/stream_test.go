@@ -22,10 +22,12 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/anypb"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func answerWith(version string, sec *tlsv3.Secret) *discoveryv3.DiscoveryResponse {
-	return &discoveryv3.DiscoveryResponse{VersionInfo: version, Nonce: "n" + version, Resources: []*anypb.Any{must(anypb.New(sec))}}
+	return &discoveryv3.DiscoveryResponse{VersionInfo: version, Nonce: "n" + version, Resources: []*anypb.Any{testutil.Must(anypb.New(sec))}}
 }
 
 // fickleAgent is an SDS server that ends the streams for the certificate with one code after the other; with OK it sends the certificate first.
@@ -190,14 +192,14 @@ func TestWaitingForASocket(t *testing.T) {
 		{time.Hour, time.Second, "CA "},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			root := must(os.MkdirTemp("", "sds")) // t.TempDir can exceed the length of a socket's path
+			root := testutil.Must(os.MkdirTemp("", "sds")) // t.TempDir can exceed the length of a socket's path
 			defer removeFile(t, root)
 			dir := filepath.Join(root, sdsSocketDir)
 			wantError(t, os.MkdirAll(dir, 0o700), "")
 			listening := make(chan net.Listener, 1)
-			server := time.AfterFunc(c.comes, func() { listening <- must(net.Listen("unix", filepath.Join(dir, defaultSDSSocket))) })
+			server := time.AfterFunc(c.comes, func() { listening <- testutil.Must(net.Listen("unix", filepath.Join(dir, defaultSDSSocket))) })
 			start := time.Now()
-			got := must(NewSource(SourceConfig{Root: root, SDSTimeout: time.Second,
+			got := testutil.Must(NewSource(SourceConfig{Root: root, SDSTimeout: time.Second,
 				CSR: CSRConfig{Address: "localhost:15012", TrustDomain: "a", Namespace: "b", ServiceAccount: "c"}})).String()
 			if d := time.Since(start); d != c.waits || !strings.HasPrefix(got, c.source) {
 				t.Errorf("%q after %v, want %q after %v", got, d, c.source, c.waits)
@@ -205,7 +207,7 @@ func TestWaitingForASocket(t *testing.T) {
 			if !server.Stop() {
 				wantError(t, (<-listening).Close(), "")
 			}
-			if left := must(os.ReadDir(dir)); len(left) > 0 {
+			if left := testutil.Must(os.ReadDir(dir)); len(left) > 0 {
 				t.Errorf("left behind: %v", left)
 			}
 		})

@@ -1,8 +1,8 @@
 package identity
 
 import (
+	"cmp"
 	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
@@ -12,7 +12,6 @@ import (
 	"log/slog"
 	"math/big"
 	"net"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -25,6 +24,9 @@ import (
 
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	"google.golang.org/protobuf/encoding/protojson"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
 // Ready tells whether a secret can be used in a handshake.
@@ -41,18 +43,15 @@ var serials atomic.Int64
 
 func newTestCA(t testing.TB, name string, parent *testCA) *testCA {
 	t.Helper()
-	key := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
-	tmpl := &x509.Certificate{
-		SerialNumber: big.NewInt(serials.Add(1)), Subject: pkix.Name{CommonName: name},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour),
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
-	}
-	signer, by := tmpl, key
+	c := testpki.NewCA(name)
 	if parent != nil {
-		signer, by = parent.cert, parent.key
+		c = parent.issuer().Issue(testpki.CATemplate(name))
 	}
-	der := must(x509.CreateCertificate(rand.Reader, tmpl, signer, key.Public(), by))
-	return &testCA{cert: must(x509.ParseCertificate(der)), key: key, pem: certPEM(der)}
+	return &testCA{cert: c.Leaf, key: c.Key.(*ecdsa.PrivateKey), pem: c.PEM()}
+}
+
+func (ca *testCA) issuer() *testpki.Certificate {
+	return &testpki.Certificate{Leaf: ca.cert, Key: ca.key}
 }
 
 func certPEM(der []byte) []byte {
@@ -72,32 +71,21 @@ type leaf struct {
 
 func (ca *testCA) issue(t testing.TB, l leaf) (chain, key []byte) {
 	t.Helper()
-	pub := l.key
-	if pub == nil {
-		k := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
-		key = pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: must(x509.MarshalPKCS8PrivateKey(k))})
-		pub = k.Public()
-	}
-	tmpl := &x509.Certificate{
-		SerialNumber: big.NewInt(serials.Add(1)), NotBefore: l.notBefore, NotAfter: l.notAfter,
-		DNSNames: l.dns, IPAddresses: l.ips, ExtKeyUsage: l.usages, KeyUsage: x509.KeyUsageDigitalSignature,
-	}
-	if tmpl.NotBefore.IsZero() {
-		tmpl.NotBefore = time.Now().Add(-2 * time.Minute)
-	}
-	if tmpl.NotAfter.IsZero() {
-		tmpl.NotAfter = time.Now().Add(time.Hour)
-	}
-	if l.usages == nil {
-		tmpl.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
+	template := testpki.WorkloadTemplate(l.uris...)
+	template.DNSNames, template.IPAddresses = l.dns, l.ips
+	template.NotBefore = cmp.Or(l.notBefore, time.Now().Add(-2*time.Minute))
+	template.NotAfter = cmp.Or(l.notAfter, time.Now().Add(time.Hour))
+	if l.usages != nil {
+		template.ExtKeyUsage = l.usages
 	}
 	if l.san != nil {
-		tmpl.ExtraExtensions = []pkix.Extension{{Id: subjectAltName, Value: l.san}}
+		template.ExtraExtensions = []pkix.Extension{{Id: subjectAltName, Value: l.san}}
 	}
-	for _, u := range l.uris {
-		tmpl.URIs = append(tmpl.URIs, must(url.Parse(u)))
+	if l.key != nil {
+		return certPEM(ca.issuer().Sign(template, l.key).Raw), nil
 	}
-	return certPEM(must(x509.CreateCertificate(rand.Reader, tmpl, ca.cert, pub, ca.key))), key
+	c := ca.issuer().Issue(template)
+	return c.PEM(), c.KeyPEM()
 }
 
 func (ca *testCA) crl(t testing.TB, revoked ...*big.Int) []byte {
@@ -107,7 +95,7 @@ func (ca *testCA) crl(t testing.TB, revoked ...*big.Int) []byte {
 		tmpl.RevokedCertificateEntries = append(tmpl.RevokedCertificateEntries,
 			x509.RevocationListEntry{SerialNumber: s, RevocationTime: time.Now().Add(-time.Minute)})
 	}
-	der := must(x509.CreateRevocationList(rand.Reader, tmpl, ca.cert, ca.key))
+	der := testutil.Must(x509.CreateRevocationList(rand.Reader, tmpl, ca.cert, ca.key))
 	return pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der})
 }
 
@@ -188,7 +176,7 @@ func wantRoots(t testing.TB, s *Store, name string, want ...string) {
 func (ca *testCA) certificate(t testing.TB, l leaf) []*x509.Certificate {
 	t.Helper()
 	chain, _ := ca.issue(t, l)
-	return must(parseCertificates(chain))
+	return testutil.Must(parseCertificates(chain))
 }
 
 func removeFile(t testing.TB, path ...string) {
@@ -205,13 +193,6 @@ func parseCertificates(data []byte) ([]*x509.Certificate, error) {
 		err = errors.New(leftOut[0])
 	}
 	return certs, err
-}
-
-func must[T any](v T, err error) T {
-	if err != nil {
-		panic(err)
-	}
-	return v
 }
 
 func writeFile(t testing.TB, data []byte, path ...string) {
@@ -273,7 +254,7 @@ func newWorkload(t testing.TB, ca *testCA, id string) *Store {
 // first read too: in TLS 1.3 a client learns only then that its certificate was refused.
 func handshake(t testing.TB, server, client *tls.Config) (srv, cli *tls.Conn, srvErr, cliErr error) {
 	t.Helper()
-	ln := must(net.Listen("tcp", "127.0.0.1:0"))
+	ln := testutil.Must(net.Listen("tcp", "127.0.0.1:0"))
 	defer func() { _ = ln.Close() }()
 	done := make(chan struct{})
 	go func() {
@@ -291,7 +272,7 @@ func handshake(t testing.TB, server, client *tls.Config) (srv, cli *tls.Conn, sr
 			_ = c.Close()
 		}
 	}()
-	c := must(net.Dial("tcp", ln.Addr().String()))
+	c := testutil.Must(net.Dial("tcp", ln.Addr().String()))
 	cli = tls.Client(c, client)
 	_ = cli.SetDeadline(time.Now().Add(10 * time.Second))
 	if cliErr = cli.Handshake(); cliErr == nil {
@@ -315,14 +296,4 @@ func wantError(t testing.TB, err error, text string) {
 	if err == nil || !strings.Contains(err.Error(), text) {
 		t.Fatalf("error is %v; want it to contain %q", err, text)
 	}
-}
-
-func eventually(t testing.TB, what string, cond func() bool) {
-	t.Helper()
-	for end := time.Now().Add(10 * time.Second); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		if cond() {
-			return
-		}
-	}
-	t.Fatalf("did not happen within 10 s: %s", what)
 }

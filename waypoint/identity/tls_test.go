@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 const (
@@ -17,7 +19,7 @@ const (
 
 func hboneServer(t testing.TB, s *Store) *ServerContext {
 	t.Helper()
-	return must(s.ServerTLS(downstream(t, `{`+hboneCommon+`, "require_client_certificate": true}`)))
+	return testutil.Must(s.ServerTLS(downstream(t, `{`+hboneCommon+`, "require_client_certificate": true}`)))
 }
 
 func TestHBONEServerDecidesByCertificate(t *testing.T) {
@@ -49,7 +51,7 @@ func TestHBONEServerDecidesByCertificate(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			chain, key := tc.ca.issue(t, tc.leaf)
 			client := &tls.Config{
-				Certificates: []tls.Certificate{must(tls.X509KeyPair(chain, key))}, NextProtos: []string{"h2"},
+				Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}, NextProtos: []string{"h2"},
 				InsecureSkipVerify: true, // the server's decision is under test
 			}
 			if tc.cfg != nil {
@@ -78,7 +80,7 @@ func TestHBONEServerDecidesByCertificate(t *testing.T) {
 func TestHBONEClientDecidesByCertificate(t *testing.T) {
 	ca, other := newTestCA(t, "mesh", nil), newTestCA(t, "other", nil)
 	s := newWorkload(t, ca, waypointID)
-	client := must(s.ClientTLS(upstream(t, `{`+hboneCommon+`}`)))
+	client := testutil.Must(s.ClientTLS(upstream(t, `{`+hboneCommon+`}`)))
 	for _, tc := range []struct {
 		name string
 		ca   *testCA
@@ -94,7 +96,7 @@ func TestHBONEClientDecidesByCertificate(t *testing.T) {
 			chain, key := tc.ca.issue(t, leaf{uris: []string{tc.id}})
 			var sni string
 			server := &tls.Config{
-				Certificates: []tls.Certificate{must(tls.X509KeyPair(chain, key))}, NextProtos: tc.alpn, ClientAuth: tls.RequireAnyClientCert,
+				Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}, NextProtos: tc.alpn, ClientAuth: tls.RequireAnyClientCert,
 				GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) { sni = h.ServerName; return nil, nil },
 			}
 			srv, cli, _, cliErr := handshake(t, server, client.Config(ConnectionOptions{}))
@@ -121,7 +123,7 @@ func TestRotationKeepsOpenConnections(t *testing.T) {
 	s := newWorkload(t, ca, waypointID)
 	server := hboneServer(t, s)
 	peer := newWorkload(t, ca, clientID)
-	client := must(peer.ClientTLS(upstream(t, `{`+hboneCommon+`}`))).Config(ConnectionOptions{})
+	client := testutil.Must(peer.ClientTLS(upstream(t, `{`+hboneCommon+`}`))).Config(ConnectionOptions{})
 
 	srv1, cli1, srvErr, cliErr := handshake(t, server.Config(), client)
 	wantError(t, srvErr, "")
@@ -156,7 +158,7 @@ func TestRotationKeepsOpenConnections(t *testing.T) {
 func TestNotReadyFailsClosed(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	peer := newWorkload(t, ca, clientID)
-	client := must(peer.ClientTLS(upstream(t, `{`+hboneCommon+`}`))).Config(ConnectionOptions{})
+	client := testutil.Must(peer.ClientTLS(upstream(t, `{`+hboneCommon+`}`))).Config(ConnectionOptions{})
 	s := NewStore(StoreOptions{})
 	server := hboneServer(t, s)
 	_, _, srvErr, _ := handshake(t, server.Config(), client)
@@ -179,9 +181,9 @@ func TestClientNotReady(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	s := NewStore(StoreOptions{})
 	wantError(t, s.SetAnchors(ca.pem), "")
-	client := must(s.ClientTLS(upstream(t, `{`+hboneCommon+`}`)))
+	client := testutil.Must(s.ClientTLS(upstream(t, `{`+hboneCommon+`}`)))
 	chain, key := ca.issue(t, leaf{uris: []string{clientID}})
-	_, _, _, cliErr := handshake(t, &tls.Config{Certificates: []tls.Certificate{must(tls.X509KeyPair(chain, key))}},
+	_, _, _, cliErr := handshake(t, &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}},
 		client.Config(ConnectionOptions{}))
 	wantError(t, cliErr, `secret "default" is not ready`)
 }
@@ -192,7 +194,7 @@ func TestUpstreamNames(t *testing.T) {
 	defer s.Close()
 	writeFile(t, ca.pem, s.root, "ca.pem")
 	chain, key := ca.issue(t, leaf{dns: []string{"api.example.com", "*.wild.example.com"}, ips: []net.IP{net.IPv4(127, 0, 0, 1)}})
-	server := &tls.Config{Certificates: []tls.Certificate{must(tls.X509KeyPair(chain, key))}}
+	server := &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}}
 	context := func(matcher, rest string) string {
 		return `{"common_tls_context": {"tls_params": {"tls_maximum_protocol_version": "TLSv1_3"}, "combined_validation_context": {"default_validation_context": {"match_typed_subject_alt_names": [` +
 			matcher + `]}, "validation_context_sds_secret_config": {"name": "file-root:ca.pem"}}}` + rest + `}`
@@ -219,7 +221,7 @@ func TestUpstreamNames(t *testing.T) {
 		{name: "verify hosts and matchers both", matcher: `{"san_type": "DNS", "matcher": {"exact": "api.example.com"}}`, o: ConnectionOptions{VerifyHosts: []string{"x.example.com"}}, err: "none of"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			c := must(s.ClientTLS(upstream(t, context(tc.matcher, tc.rest))))
+			c := testutil.Must(s.ClientTLS(upstream(t, context(tc.matcher, tc.rest))))
 			_, _, _, err := handshake(t, server, c.Config(tc.o))
 			wantError(t, err, tc.err)
 		})
@@ -232,8 +234,8 @@ func TestRevocation(t *testing.T) {
 	s := newWorkload(t, root, waypointID)
 	server := hboneServer(t, s)
 	chain, key := inter.issue(t, leaf{uris: []string{clientID}})
-	serial := must(parseCertificates(chain))[0].SerialNumber
-	client := &tls.Config{Certificates: []tls.Certificate{must(tls.X509KeyPair(append(chain, inter.pem...), key))},
+	serial := testutil.Must(parseCertificates(chain))[0].SerialNumber
+	client := &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(append(chain, inter.pem...), key))},
 		NextProtos: []string{"h2"}, InsecureSkipVerify: true}
 	lists := func(parts ...[]byte) []byte {
 		var out []byte
@@ -293,9 +295,9 @@ func TestRefusedContexts(t *testing.T) {
 // As with Envoy, a context that trusts nothing believes any server.
 func TestUnverifiedServer(t *testing.T) {
 	s := NewStore(StoreOptions{})
-	c := must(s.ClientTLS(upstream(t, `{"common_tls_context": {"key_log": {"path": "/tmp/k"}}, "allow_renegotiation": true}`)))
+	c := testutil.Must(s.ClientTLS(upstream(t, `{"common_tls_context": {"key_log": {"path": "/tmp/k"}}, "allow_renegotiation": true}`)))
 	chain, key := newTestCA(t, "any", nil).issue(t, leaf{dns: []string{"any"}})
-	_, _, _, err := handshake(t, &tls.Config{Certificates: []tls.Certificate{must(tls.X509KeyPair(chain, key))}}, c.Config(ConnectionOptions{}))
+	_, _, _, err := handshake(t, &tls.Config{Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}}, c.Config(ConnectionOptions{}))
 	wantError(t, err, "")
 }
 
@@ -312,10 +314,10 @@ func TestCompliancePolicy(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	s := newWorkload(t, ca, waypointID)
 	text := strings.Replace(hboneCommon, `"tls_params": {`, `"tls_params": {"compliance_policies": ["FIPS_202205"], `, 1)
-	c := must(s.ServerTLS(downstream(t, `{`+text+`, "require_client_certificate": true}`)))
+	c := testutil.Must(s.ServerTLS(downstream(t, `{`+text+`, "require_client_certificate": true}`)))
 	chain, key := ca.issue(t, leaf{uris: []string{clientID}})
 	srv, _, err, _ := handshake(t, c.Config(), &tls.Config{NextProtos: []string{"h2"}, InsecureSkipVerify: true,
-		Certificates: []tls.Certificate{must(tls.X509KeyPair(chain, key))}})
+		Certificates: []tls.Certificate{testutil.Must(tls.X509KeyPair(chain, key))}})
 	wantError(t, err, "")
 	if id := srv.ConnectionState().CurveID; id != tls.CurveP256 && id != tls.CurveP384 { // which of them is up to the release of Go
 		t.Errorf("curve %v", id)

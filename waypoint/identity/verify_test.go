@@ -16,13 +16,15 @@ import (
 	tlsv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/transport_sockets/tls/v3"
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestVerifierLimits(t *testing.T) {
 	root := newTestCA(t, "root", nil)
 	inter := newTestCA(t, "intermediate", root)
 	pem, _ := inter.issue(t, leaf{uris: []string{clientID}, dns: []string{"a.example.com"}})
-	chain := append(must(parseCertificates(pem)), inter.cert)
+	chain := append(testutil.Must(parseCertificates(pem)), inter.cert)
 	hash, spki := sha256.Sum256(chain[0].Raw), sha256.Sum256(chain[0].RawSubjectPublicKeyInfo)
 	other := sha256.Sum256([]byte("other"))
 	colons := strings.TrimSuffix(strings.ToUpper(fmt.Sprintf("% x", hash)), " ")
@@ -67,7 +69,7 @@ func TestVerifierLimits(t *testing.T) {
 			c.Crl = inline(newTestCA(t, "intermediate", root).crl(t))
 		}, err: `revocation list of "CN=intermediate": x509: `},
 		{name: "a refusal says which names are wanted", ctx: func(c *tlsv3.CertificateValidationContext) {
-			must(0, protojson.Unmarshal([]byte(`{"match_subject_alt_names": [{"exact": "1"}, {"prefix": "2"}, {"suffix": "3"}, {"contains": "4"}, {"safe_regex": {"regex": "5"}}]}`), c))
+			testutil.Must(0, protojson.Unmarshal([]byte(`{"match_subject_alt_names": [{"exact": "1"}, {"prefix": "2"}, {"suffix": "3"}, {"contains": "4"}, {"safe_regex": {"regex": "5"}}]}`), c))
 			c.TrustedCa = inline(root.pem)
 		}, err: `matches [exact "1", prefix "2", suffix "3", contains "4", regex "5"]`},
 		{name: "leaf list only", ctx: func(c *tlsv3.CertificateValidationContext) {
@@ -81,7 +83,7 @@ func TestVerifierLimits(t *testing.T) {
 		}, err: "revocation list of"},
 		{name: "intermediate as anchor", ctx: func(c *tlsv3.CertificateValidationContext) { c.TrustedCa = inline(inter.pem) }},
 		{name: "untyped names", ctx: func(c *tlsv3.CertificateValidationContext) {
-			must(0, protojson.Unmarshal([]byte(`{"match_subject_alt_names": [{"exact": "`+clientID+`"}]}`), c))
+			testutil.Must(0, protojson.Unmarshal([]byte(`{"match_subject_alt_names": [{"exact": "`+clientID+`"}]}`), c))
 			c.TrustedCa = inline(root.pem)
 		}},
 	} {
@@ -96,7 +98,7 @@ func TestVerifierLimits(t *testing.T) {
 			now := time.Now()
 			if tc.after > 0 { // later than the leaf's usual end: issue one that lives on
 				long, _ := inter.issue(t, leaf{uris: []string{clientID}, notAfter: now.Add(12 * time.Hour)})
-				certs = append(must(parseCertificates(long)), inter.cert)
+				certs = append(testutil.Must(parseCertificates(long)), inter.cert)
 			}
 			wantError(t, v.check(certs, x509.ExtKeyUsageClientAuth, now.Add(tc.after), nil, nil), tc.err)
 		})
@@ -130,7 +132,7 @@ func TestURISANsAreRaw(t *testing.T) {
 	ca := newTestCA(t, "mesh", nil)
 	const odd = "spiffe://cluster.local/ns/a%2Fb/sa/x%41"
 	pem, _ := ca.issue(t, leaf{uris: []string{odd}})
-	c := must(parseCertificates(pem))[0]
+	c := testutil.Must(parseCertificates(pem))[0]
 	if got := uriSANs(c); len(got) != 1 || got[0] != odd {
 		t.Errorf("%q", got)
 	}
@@ -166,7 +168,7 @@ func TestHiddenURISANsDoNotCount(t *testing.T) {
 				san = append([]byte{0x30, byte(len(names))}, names...)
 			}
 			pem, _ := ca.issue(t, leaf{san: san})
-			c := must(parseCertificates(pem))[0]
+			c := testutil.Must(parseCertificates(pem))[0]
 			if got := uriSANs(c); !slices.Equal(got, tc.want) {
 				t.Errorf("%s: %q, want %q", what, got, tc.want)
 			}

@@ -10,12 +10,14 @@ import (
 	"time"
 
 	"github.com/fsnotify/fsnotify"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // Files are read when events have ceased for a while, and every ten seconds whatever inotify does.
 func TestWhenFilesAreRead(t *testing.T) {
 	for given, quiet := range map[time.Duration]time.Duration{0: 100 * time.Millisecond, time.Second: time.Second} {
-		inotify := *must(fsnotify.NewWatcher())
+		inotify := *testutil.Must(fsnotify.NewWatcher())
 		synctest.Test(t, func(t *testing.T) {
 			inotify.Events, inotify.Errors = make(chan fsnotify.Event), make(chan error) // the test makes the events
 			var log lines

@@ -40,9 +40,7 @@ func Start(ctx context.Context) (e *Envoy, err error) {
 			e.Stop()
 		}
 	}()
-	if e.ca, err = newAuthority(); err != nil {
-		return nil, err
-	}
+	e.ca = newAuthority()
 	if err := e.ca.write(dir); err != nil {
 		return nil, err
 	}

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // pod is a destination in a process of its own, which can be stopped.
@@ -40,22 +41,22 @@ func startPod(t *testing.T, s *sidebyside.Side, addr string) *pod {
 	t.Helper()
 	id := s.PodTLS().Certificates[0]
 	key, err := x509.MarshalPKCS8PrivateKey(id.PrivateKey)
-	must(t, err)
+	testutil.NoError(t, err)
 	cmd := exec.Command(os.Args[0])
 	cmd.Env, cmd.Stderr = append(os.Environ(), envPod+"=1"), os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	in, err := cmd.StdinPipe()
-	must(t, err)
+	testutil.NoError(t, err)
 	out, err := cmd.StdoutPipe()
-	must(t, err)
-	must(t, cmd.Start())
+	testutil.NoError(t, err)
+	testutil.NoError(t, cmd.Start())
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait() // it was killed
 	})
-	must(t, json.NewEncoder(in).Encode(order{Address: addr + ":15008", Cert: id.Certificate[0], Key: key}))
+	testutil.NoError(t, json.NewEncoder(in).Encode(order{Address: addr + ":15008", Cert: id.Certificate[0], Key: key}))
 	_, err = io.ReadFull(out, make([]byte, 1)) // it listens
-	must(t, err)
+	testutil.NoError(t, err)
 	return &pod{netip.MustParseAddr(addr), cmd}
 }
 

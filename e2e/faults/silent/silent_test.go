@@ -26,6 +26,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
 	"github.com/gowaypoint/gowaypoint/e2e/lab/netns"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // What this binary is told when it starts itself.
@@ -121,7 +122,7 @@ func TestSilentEndpoints(t *testing.T) {
 				l := newLoad(s)
 				l.run(time.Second) // makes connections
 				for i, what := range tt.pods {
-					must(t, what.begin(pods[s][i]))
+					testutil.NoError(t, what.begin(pods[s][i]))
 				}
 				first := l.run(3 * time.Second)
 				part := l.run(6 * time.Second)
@@ -132,7 +133,7 @@ func TestSilentEndpoints(t *testing.T) {
 					}
 				}
 				for i, what := range tt.pods {
-					must(t, what.end(pods[s][i]))
+					testutil.NoError(t, what.end(pods[s][i]))
 				}
 				mu.Lock()
 				defer mu.Unlock()
@@ -176,7 +177,7 @@ func flagged(t *testing.T, s *sidebyside.Side) int {
 	text, err := s.Proxy.(interface {
 		Admin(ctx context.Context, method, path string) ([]byte, error)
 	}).Admin(t.Context(), http.MethodGet, "/clusters")
-	must(t, err)
+	testutil.NoError(t, err)
 	return strings.Count(string(text), "health_flags::/failed_active_hc/active_hc_timeout")
 }
 
@@ -221,11 +222,4 @@ func (l *load) run(lasts time.Duration) float64 {
 	slices.Sort(took)
 	slow, _ := slices.BinarySearch(took, time.Second)
 	return float64(n-slow) / float64(n)
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/bench/load"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // Every subject must answer in the same way before it is worth measuring: what policy lets pass with 200, the rest with 403 in
@@ -24,15 +25,15 @@ func TestEnvoyAnswers(t *testing.T) { answersAll(t, proxyproc.Envoy("")) }
 
 func TestNetHTTPAnswers(t *testing.T) {
 	root, err := proxyproc.Root(t.Context())
-	must(t, err)
+	testutil.NoError(t, err)
 	binary := filepath.Join(t.TempDir(), "nethttp")
-	must(t, proxyproc.Build(t.Context(), filepath.Join(root, "e2e"), "./bench/cmd/nethttp", binary))
+	testutil.NoError(t, proxyproc.Build(t.Context(), filepath.Join(root, "e2e"), "./bench/cmd/nethttp", binary))
 	answersAll(t, proxyproc.NetHTTP(binary))
 }
 
 func TestWaypointAnswers(t *testing.T) {
 	binary, err := proxyproc.Built(t.Context(), t.TempDir())
-	must(t, err)
+	testutil.NoError(t, err)
 	answersAll(t, proxyproc.Waypoint(binary))
 }
 
@@ -67,7 +68,7 @@ func answersAll(t *testing.T, s proxyproc.Subject) {
 			return errors.Join(tunnel.Echo(backend.EchoMessage()), tunnel.Echo(backend.EchoMessage()), tunnel.Close())
 		})
 		c, err := load.Dial(context.Background(), p.target(p.stranger))
-		must(t, err)
+		testutil.NoError(t, err)
 		defer c.Close()
 		// Some decide before they open the tunnel, some when the first bytes have come.
 		if tunnel, err := c.Tunnel(); err == nil && tunnel.Echo(backend.EchoMessage()) == nil {
@@ -102,21 +103,21 @@ func run(t *testing.T, s proxyproc.Subject, config testmesh.Config) *proxy {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	t.Cleanup(cancel)
 	ca, err := testmesh.NewCA()
-	must(t, err)
+	testutil.NoError(t, err)
 	issue := func(account string) *testmesh.Identity {
 		id, err := ca.Issue("default", account)
-		must(t, err)
+		testutil.NoError(t, err)
 		return id
 	}
 	config.Listen, config.VIP, config.Pod = netip.MustParseAddr("127.9.0.3"), netip.MustParseAddr("10.96.0.1"), netip.MustParseAddr("127.9.0.2")
 	p := &proxy{t: t, config: config, client: issue("client"), stranger: issue("stranger"), waypoint: issue("waypoint")}
 	p.backend, err = backend.Start("127.9.0.2:15008", "127.9.0.2:8080", issue("helloworld").TLS(p.waypoint.SPIFFE))
-	must(t, err)
+	testutil.NoError(t, err)
 	t.Cleanup(p.backend.Close)
 	running, err := s.Start(ctx, proxyproc.Setup{
 		Config: config, Identity: p.waypoint, RootPEM: ca.RootPEM, Client: netip.MustParseAddr("127.9.0.1"),
 	})
-	must(t, err)
+	testutil.NoError(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
 			t.Log(running.Log())
@@ -138,10 +139,10 @@ func (p *proxy) target(who *testmesh.Identity) load.Target {
 func (p *proxy) inTunnel(target load.Target, do func(*load.Tunnel) error) {
 	p.t.Helper()
 	c, err := load.Dial(context.Background(), target)
-	must(p.t, err)
+	testutil.NoError(p.t, err)
 	defer c.Close()
 	tunnel, err := c.Tunnel()
-	must(p.t, err)
+	testutil.NoError(p.t, err)
 	if err := do(tunnel); err != nil {
 		p.t.Error(err)
 	}
@@ -180,12 +181,5 @@ func (p *proxy) reached(want int64) {
 	}
 	if got := p.backend.Requests(); got != want {
 		p.t.Errorf("%d requests reached the backend, want %d", got, want)
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }

@@ -17,6 +17,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // What tests of a filter that asks a service have in common: cases in a file, a cluster for the service, and what is compared.
@@ -27,8 +28,8 @@ type object = map[string]any
 func Read(t testing.TB, file string, v any) {
 	t.Helper()
 	text, err := os.ReadFile(file) //nolint:gosec // of the test
-	must(t, err)
-	must(t, yaml.UnmarshalStrict(text, v))
+	testutil.NoError(t, err)
+	testutil.NoError(t, yaml.UnmarshalStrict(text, v))
 }
 
 // Message makes a protobuf of what such a file has for it.
@@ -110,7 +111,7 @@ func (s *Side) counters(parts []string) object {
 	text, err := s.Proxy.(interface {
 		Admin(ctx context.Context, method, path string) ([]byte, error)
 	}).Admin(s.t.Context(), http.MethodGet, "/stats")
-	must(s.t, err)
+	testutil.NoError(s.t, err)
 	out := object{}
 	for line := range strings.Lines(string(text)) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), ": ")

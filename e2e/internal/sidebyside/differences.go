@@ -6,6 +6,8 @@ import (
 	"path"
 	"strings"
 	"testing"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // Differences are what a file lists of differences from Envoy, each with its reason:
@@ -28,7 +30,7 @@ type difference struct {
 func ReadDifferences(t testing.TB, file string) *Differences {
 	t.Helper()
 	text, err := os.ReadFile(file) //nolint:gosec // of the test
-	must(t, err)
+	testutil.NoError(t, err)
 	all, reason := &Differences{file: file}, false
 	for line := range strings.Lines(string(text)) {
 		line = strings.TrimSuffix(line, "\n")

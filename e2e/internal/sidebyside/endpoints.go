@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // EDSCluster returns a cluster whose endpoints [Side.SetEndpoints] can replace.
@@ -32,9 +33,9 @@ func (s *Side) SetEndpoints(name string, localities []any) {
 		return
 	}
 	update, err := (&testmesh.Resources{Endpoints: []object{assignment(name, localities)}}).Wire()
-	must(s.t, err)
+	testutil.NoError(s.t, err)
 	_, err = s.Proxy.(interface{ ControlPlane() *testmesh.ControlPlane }).ControlPlane().Push(update)
-	must(s.t, err)
+	testutil.NoError(s.t, err)
 }
 
 func assignment(name string, localities []any) object {
@@ -49,9 +50,9 @@ func assignment(name string, localities []any) object {
 func (s *Side) writeEndpoints(name string, localities []any) string {
 	s.t.Helper()
 	text, err := json.Marshal(object{"resources": []any{assignment(name, localities)}})
-	must(s.t, err)
+	testutil.NoError(s.t, err)
 	path := filepath.Join(s.Dir, name+".json")
-	must(s.t, os.WriteFile(path+".new", text, 0o600))
-	must(s.t, os.Rename(path+".new", path))
+	testutil.NoError(s.t, os.WriteFile(path+".new", text, 0o600))
+	testutil.NoError(s.t, os.Rename(path+".new", path))
 	return path
 }

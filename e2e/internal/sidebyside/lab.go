@@ -17,6 +17,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/e2e/internal/portalloc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/proxyproc"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // Authority is what clients name in CONNECT: the service's address and port.
@@ -73,10 +74,10 @@ type Lab struct {
 func Start(t testing.TB, o Options) *Lab {
 	t.Helper()
 	ca, err := testmesh.NewCA()
-	must(t, err)
+	testutil.NoError(t, err)
 	id := func(account string) *testmesh.Identity {
 		i, err := ca.Issue("default", account)
-		must(t, err)
+		testutil.NoError(t, err)
 		return i
 	}
 	client, pod, waypoint := id("client"), id("helloworld"), id("waypoint")
@@ -121,7 +122,7 @@ func Start(t testing.TB, o Options) *Lab {
 		}
 	})
 	for _, err := range errs {
-		must(t, err)
+		testutil.NoError(t, err)
 	}
 	return lab
 }
@@ -209,7 +210,7 @@ func Binary(t testing.TB) string {
 		}
 		once.path, once.err = proxyproc.Built(ctx, once.dir)
 	})
-	must(t, once.err)
+	testutil.NoError(t, once.err)
 	return once.path
 }
 
@@ -220,14 +221,7 @@ func (s *Side) Listen() net.Listener { return s.ListenOn(0) }
 func (s *Side) ListenOn(port int) net.Listener {
 	s.t.Helper()
 	l, err := net.Listen("tcp", netip.AddrPortFrom(s.addr(2), uint16(port)).String()) //nolint:gosec // a port
-	must(s.t, err)
+	testutil.NoError(s.t, err)
 	s.t.Cleanup(func() { _ = l.Close() })
 	return l
-}
-
-func must(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/net/http2"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // Pod is a destination: an HBONE terminator, and an application behind it.
@@ -27,7 +29,7 @@ func startPod(t testing.TB, s *Side, config *tls.Config, serve func(*Side, *Conn
 	t.Helper()
 	p := &Pod{side: s, serve: serve}
 	l, err := net.Listen("tcp", s.addr(2).String()+":15008")
-	must(t, err)
+	testutil.NoError(t, err)
 	t.Cleanup(func() { _ = l.Close() })
 	go ServeHBONE(l, config, http.HandlerFunc(p.connect))
 	return p

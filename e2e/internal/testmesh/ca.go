@@ -1,53 +1,30 @@
 package testmesh
 
 import (
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
 	"errors"
 	"fmt"
-	"math/big"
 	"net/url"
 	"time"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
 // CA signs workload certificates of trust domain cluster.local. It lives as long as the process.
 type CA struct {
-	cert    *x509.Certificate
-	key     *ecdsa.PrivateKey
+	root    *testpki.Certificate
 	pool    *x509.CertPool
 	RootPEM []byte
 }
 
-// validity is far more than a measurement takes.
-const validity = 24 * time.Hour
-
 // NewCA makes a new root.
 func NewCA() (*CA, error) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return nil, err
-	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), Subject: pkix.Name{Organization: []string{"cluster.local"}},
-		NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(validity),
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
-	if err != nil {
-		return nil, err
-	}
-	cert, err := x509.ParseCertificate(der)
-	if err != nil {
-		return nil, err
-	}
-	ca := &CA{cert: cert, key: key, pool: x509.NewCertPool(), RootPEM: pemBlock("CERTIFICATE", der)}
-	ca.pool.AddCert(cert)
-	return ca, nil
+	template := testpki.CATemplate("")
+	template.Subject.Organization = []string{"cluster.local"}
+	template.NotBefore = time.Now().Add(-time.Minute)
+	root := testpki.SelfSigned(template)
+	return &CA{root: root, pool: root.Pool(), RootPEM: root.PEM()}, nil
 }
 
 // Identity is a workload's certificate, as PEM for the proxies and as a value for us.
@@ -64,22 +41,8 @@ type Identity struct {
 // cost the same everywhere.
 func (ca *CA) Issue(namespace, account string) (*Identity, error) {
 	id := &url.URL{Scheme: "spiffe", Host: "cluster.local", Path: "/ns/" + namespace + "/sa/" + account}
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return nil, err
-	}
-	der, err := ca.sign(&x509.Certificate{URIs: []*url.URL{id}}, &key.PublicKey, 0)
-	if err != nil {
-		return nil, err
-	}
-	pkcs8, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		return nil, err
-	}
-	return &Identity{
-		SPIFFE: id.String(), CertPEM: pemBlock("CERTIFICATE", der), KeyPEM: pemBlock("PRIVATE KEY", pkcs8),
-		Certificate: tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, ca: ca,
-	}, nil
+	c := ca.root.Issue(ca.template(0, id))
+	return &Identity{SPIFFE: id.String(), CertPEM: c.PEM(), KeyPEM: c.KeyPEM(), Certificate: c.TLS(), ca: ca}, nil
 }
 
 // TLS is the configuration of either side of an HBONE connection, with ztunnel's choices: TLS 1.3, h2, X25519 first, no
@@ -114,12 +77,5 @@ func (id *Identity) TLS(peer string) *tls.Config {
 	}
 }
 
-func pemBlock(kind string, der []byte) []byte {
-	return pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})
-}
-
 // KeyPEM is the private key, for programs that make identities of their own.
-func (ca *CA) KeyPEM() ([]byte, error) {
-	der, err := x509.MarshalPKCS8PrivateKey(ca.key)
-	return pemBlock("PRIVATE KEY", der), err
-}
+func (ca *CA) KeyPEM() ([]byte, error) { return ca.root.KeyPEM(), nil }

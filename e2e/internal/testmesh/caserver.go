@@ -2,36 +2,29 @@ package testmesh
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
-	"math/big"
 	"net"
+	"net/url"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	securityv1 "istio.io/api/security/v1alpha1"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
 // Serve signs certificates for everybody who asks, as istiod does for those whose token it has checked, until l is closed. A real ztunnel gets
 // its own in no other way.
 func (ca *CA) Serve(l net.Listener) error {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return err
-	}
-	der, err := ca.sign(&x509.Certificate{DNSNames: []string{"istiod.istio-system.svc"}}, &key.PublicKey, 0)
-	if err != nil {
-		return err
-	}
-	s := grpc.NewServer(grpc.Creds(credentials.NewServerTLSFromCert(&tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key})))
+	template := ca.template(0)
+	template.DNSNames = []string{"istiod.istio-system.svc"}
+	cert := ca.root.Issue(template).TLS()
+	s := grpc.NewServer(grpc.Creds(credentials.NewServerTLSFromCert(&cert)))
 	securityv1.RegisterIstioCertificateServiceServer(s, certificates{ca: ca})
-	err = s.Serve(l)
+	err := s.Serve(l)
 	if errors.Is(err, net.ErrClosed) {
 		err = nil
 	}
@@ -52,25 +45,20 @@ func (c certificates) CreateCertificate(_ context.Context, r *securityv1.IstioCe
 	if err != nil {
 		return nil, err
 	}
-	der, err := c.ca.sign(&x509.Certificate{URIs: request.URIs}, request.PublicKey, time.Duration(r.GetValidityDuration())*time.Second)
-	if err != nil {
-		return nil, err
-	}
-	return &securityv1.IstioCertificateResponse{CertChain: []string{string(pemBlock("CERTIFICATE", der)), string(c.ca.RootPEM)}}, nil
+	template := c.ca.template(time.Duration(r.GetValidityDuration())*time.Second, request.URIs...)
+	leaf := testpki.Certificate{Leaf: c.ca.root.Sign(template, request.PublicKey)}
+	return &securityv1.IstioCertificateResponse{CertChain: []string{string(leaf.PEM()), string(c.ca.RootPEM)}}, nil
 }
 
-// sign makes a certificate with the names of a template that is good for so long; 0, and at most: as long as the CA's own.
-func (ca *CA) sign(names *x509.Certificate, key any, life time.Duration) ([]byte, error) {
-	begin, end := ca.cert.NotBefore, ca.cert.NotAfter
-	if now := time.Now(); life > 0 && now.Add(life).Before(end) {
-		begin, end = now.Add(-2*time.Minute), now.Add(life) // istiod allows for clocks that differ
+// template returns the template of a workload certificate with the given
+// lifetime. If lifetime is 0 or too long, the certificate expires with the CA.
+func (ca *CA) template(lifetime time.Duration, uris ...*url.URL) x509.Certificate {
+	template := testpki.WorkloadTemplate()
+	template.URIs = uris
+	template.NotBefore, template.NotAfter = ca.root.Leaf.NotBefore, ca.root.Leaf.NotAfter
+	if now := time.Now(); lifetime > 0 && now.Add(lifetime).Before(template.NotAfter) {
+		// istiod backdates certificates by two minutes to allow for clock skew.
+		template.NotBefore, template.NotAfter = now.Add(-2*time.Minute), now.Add(lifetime)
 	}
-	serial, err := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 64))
-	if err != nil {
-		return nil, err
-	}
-	return x509.CreateCertificate(rand.Reader, &x509.Certificate{
-		SerialNumber: serial, URIs: names.URIs, DNSNames: names.DNSNames, NotBefore: begin, NotAfter: end,
-		KeyUsage: x509.KeyUsageDigitalSignature, ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
-	}, ca.cert, key, ca.key)
+	return template
 }

@@ -2,15 +2,11 @@ package runner
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
-	"math/big"
 	"net"
 	"net/http"
 	"os"
@@ -21,6 +17,8 @@ import (
 	"k8s.io/cri-streaming/pkg/streaming/portforward"
 	serveremote "k8s.io/cri-streaming/pkg/streaming/remotecommand"
 	utilexec "k8s.io/utils/exec"
+
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
 // Streams that nobody uses are closed after a kubelet's own times.
@@ -33,10 +31,7 @@ const (
 // on behalf of kubectl and istioctl, and returns its port. It asks for no
 // client certificate: only the test's own namespace reaches it.
 func (r *Runner) serveKubelet(ctx context.Context) (port int, err error) {
-	certificate, err := selfSigned()
-	if err != nil {
-		return 0, err
-	}
+	certificate := selfSigned()
 	listener, err := net.Listen("tcp", net.JoinHostPort(r.Network.Node().String(), "0"))
 	if err != nil {
 		return 0, err
@@ -186,14 +181,4 @@ func (e executor) ExecInContainer(ctx context.Context, name string, _, container
 
 // selfSigned makes the server's certificate. The API server does not check it
 // unless it is told to.
-func selfSigned() (tls.Certificate, error) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return tls.Certificate{}, err
-	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour),
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}, err
-}
+func selfSigned() tls.Certificate { return testpki.SelfSigned(x509.Certificate{}).TLS() }

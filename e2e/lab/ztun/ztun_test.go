@@ -2,18 +2,12 @@ package ztun
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"io"
-	"math/big"
 	"net"
 	"net/http"
 	"net/http/httptest"
-	"net/url"
 	"strings"
 	"testing"
 	"time"
@@ -22,55 +16,19 @@ import (
 	"istio.io/istio/pkg/workloadapi"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/hbonepeer"
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 )
 
 // mesh is a root that signs workloads, in the place of istiod.
 type mesh struct {
 	t    *testing.T
-	key  *ecdsa.PrivateKey
-	root *x509.Certificate
+	root *testpki.Certificate
 }
 
-func newMesh(t *testing.T) *mesh {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		t.Fatal(err)
-	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(time.Hour),
-		IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	if err != nil {
-		t.Fatal(err)
-	}
-	root, err := x509.ParseCertificate(der)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return &mesh{t, key, root}
-}
+func newMesh(t *testing.T) *mesh { return &mesh{t, testpki.NewCA("mesh")} }
 
 func (m *mesh) identity(spiffe string) *Identity {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		m.t.Fatal(err)
-	}
-	id, err := url.Parse(spiffe)
-	if err != nil {
-		m.t.Fatal(err)
-	}
-	template := &x509.Certificate{
-		SerialNumber: big.NewInt(2), NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(time.Hour),
-		URIs: []*url.URL{id},
-	}
-	der, err := x509.CreateCertificate(rand.Reader, template, m.root, key.Public(), m.key)
-	if err != nil {
-		m.t.Fatal(err)
-	}
-	roots := x509.NewCertPool()
-	roots.AddCert(m.root)
-	return &Identity{SPIFFE: spiffe, Roots: roots, Certificate: tls.Certificate{Certificate: [][]byte{der}, PrivateKey: key}}
+	return &Identity{SPIFFE: spiffe, Roots: m.root.Pool(), Certificate: m.root.Issue(testpki.WorkloadTemplate(spiffe)).TLS()}
 }
 
 const (

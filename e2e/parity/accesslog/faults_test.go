@@ -26,6 +26,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
@@ -260,7 +261,7 @@ type fault struct {
 func faults(t *testing.T) (all []fault) {
 	t.Helper()
 	f, err := os.Open("testdata/faults.txt")
-	must(t, err)
+	testutil.NoError(t, err)
 	defer func() { _ = f.Close() }() // read only
 	for lines := bufio.NewScanner(f); lines.Scan(); {
 		if line := lines.Text(); line != "" && !strings.HasPrefix(line, "#") {
@@ -433,15 +434,8 @@ func compareFaults(t *testing.T, all []fault, lab *sidebyside.Lab, ports map[*si
 func logLines(t *testing.T, file string) []string {
 	t.Helper()
 	content, err := os.ReadFile(file) //nolint:gosec // of this test
-	must(t, err)
+	testutil.NoError(t, err)
 	return strings.Split(strings.TrimSpace(string(content)), "\n")
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 func show(v any) string {

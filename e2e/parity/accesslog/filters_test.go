@@ -16,6 +16,7 @@ import (
 	_ "github.com/envoyproxy/go-control-plane/envoy/extensions/access_loggers/filters/cel/v3"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // logFilter is one of testdata/filters.txt.
@@ -30,7 +31,7 @@ var logFilters []logFilter
 func readFilters(t *testing.T) (all []logFilter) {
 	t.Helper()
 	text, err := os.ReadFile("testdata/filters.txt")
-	must(t, err)
+	testutil.NoError(t, err)
 	for line := range strings.SplitSeq(strings.TrimSpace(string(text)), "\n") {
 		name, filter, ok := strings.Cut(line, " | ")
 		if !ok || strings.HasPrefix(line, "#") {

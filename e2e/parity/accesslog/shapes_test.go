@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 // shapes are the formats of testdata/shapes.txt. The test sets them before the proxies start.
@@ -20,7 +21,7 @@ var shapes []string
 func readShapes(t *testing.T) (all []string) {
 	t.Helper()
 	text, err := os.ReadFile("testdata/shapes.txt")
-	must(t, err)
+	testutil.NoError(t, err)
 	for line := range strings.SplitSeq(string(text), "\n") {
 		if line != "" && !strings.HasPrefix(line, "#") {
 			all = append(all, line)

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 var list = flag.Bool("differences", false, "print every difference, in the form of testdata/differences.txt, rather than fail")
@@ -31,7 +32,7 @@ type request struct {
 func requests(t *testing.T) []request {
 	t.Helper()
 	f, err := os.Open("testdata/requests.txt")
-	must(t, err)
+	testutil.NoError(t, err)
 	defer func() { _ = f.Close() }() // read only
 	var all []request
 	for lines := bufio.NewScanner(f); lines.Scan(); {

@@ -22,6 +22,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/e2e/internal/sidebyside"
 	"github.com/gowaypoint/gowaypoint/e2e/internal/testmesh"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
 )
 
 func TestMain(m *testing.M) { sidebyside.Main(m) }
@@ -46,7 +47,7 @@ type config struct {
 func configs(t *testing.T) []config {
 	t.Helper()
 	text, err := os.ReadFile("testdata/configs.json")
-	must(t, err)
+	testutil.NoError(t, err)
 	var all map[string]struct {
 		Why       string `json:"why"`
 		Tracing   object `json:"tracing"`
@@ -55,7 +56,7 @@ func configs(t *testing.T) []config {
 		HCM       object `json:"hcm"`
 		HTTP2     bool   `json:"http2"`
 	}
-	must(t, json.Unmarshal(text, &all))
+	testutil.NoError(t, json.Unmarshal(text, &all))
 	var list []config
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		list = append(list, config{name, all[name].Tracing, all[name].RequestID, all[name].Filters, all[name].HCM, all[name].HTTP2})
@@ -251,12 +252,5 @@ func rest(all map[*sidebyside.Side]*seen) {
 			last, since = n, time.Now()
 		}
 		time.Sleep(20 * time.Millisecond)
-	}
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
 	}
 }

@@ -2,15 +2,13 @@ package jwtauthn
 
 import (
 	"crypto"
-	"crypto/rand"
 	"crypto/x509"
 	"encoding/json"
-	"encoding/pem"
 	"fmt"
-	"math/big"
 	"strings"
 	"testing"
 
+	"github.com/gowaypoint/gowaypoint/internal/testutil/testpki"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	. "github.com/gowaypoint/gowaypoint/waypoint/filter/filtertest"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
@@ -21,13 +19,7 @@ import (
 // certificate is a certificate of the key of an algorithm, as JSON text.
 func (i issuer) certificate(t *testing.T, alg string) string {
 	t.Helper()
-	signer := i[alg].(crypto.Signer)
-	template := &x509.Certificate{SerialNumber: big.NewInt(1)}
-	der, err := x509.CreateCertificate(rand.Reader, template, template, signer.Public(), signer)
-	if err != nil {
-		t.Fatal(err)
-	}
-	text, err := json.Marshal(string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})))
+	text, err := json.Marshal(string(testpki.SelfSignedWithKey(x509.Certificate{}, i[alg].(crypto.Signer)).PEM()))
 	if err != nil {
 		t.Fatal(err)
 	}

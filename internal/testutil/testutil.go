@@ -1,0 +1,56 @@
+// Package testutil provides assertions that the tests of all packages share.
+package testutil
+
+import (
+	"errors"
+	"testing"
+	"time"
+)
+
+// waitLimit is long enough for a machine whose CPUs are overloaded. Only a
+// failing test waits that long.
+const waitLimit = 30 * time.Second
+
+// NoError stops the test if err is not nil.
+func NoError(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Must returns v, and panics if err is not nil.
+func Must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+// Eventually calls check until it returns nil. After 30 seconds, it stops the
+// test with the description of the event and the last error.
+func Eventually(t testing.TB, event string, check func() error) {
+	t.Helper()
+	deadline := time.Now().Add(waitLimit)
+	for delay := time.Millisecond; ; delay = min(2*delay, 10*time.Millisecond) {
+		err := check()
+		if err == nil {
+			return
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out after %v waiting for %s: %v", waitLimit, event, err)
+		}
+		time.Sleep(delay)
+	}
+}
+
+// WaitFor is like [Eventually], but waits until condition returns true.
+func WaitFor(t testing.TB, event string, condition func() bool) {
+	t.Helper()
+	Eventually(t, event, func() error {
+		if !condition() {
+			return errors.New("the condition is false")
+		}
+		return nil
+	})
+}
