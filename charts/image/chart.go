@@ -3,11 +3,17 @@ package main
 import (
 	"bytes"
 	"compress/gzip"
+	"encoding/json"
 	"fmt"
 	"io/fs"
 	"regexp"
 	"time"
 
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/partial"
+	"github.com/google/go-containerregistry/pkg/v1/static"
+	"github.com/google/go-containerregistry/pkg/v1/types"
 	"sigs.k8s.io/yaml"
 
 	"github.com/gowaypoint/gowaypoint/charts"
@@ -68,14 +74,38 @@ func buildChart(tag string, created time.Time) (packed, artifact []byte, err err
 	if err != nil {
 		return nil, nil, fmt.Errorf("invalid Chart.yaml: %w", err)
 	}
-	blobs := blobs{}
-	top, err := blobs.addJSON(manifestType, manifest{
-		SchemaVersion: 2, MediaType: manifestType, Config: blobs.add(chartConfigType, config), Layers: []descriptor{blobs.add(chartLayerType, packed)},
-	})
+	image, err := partial.CompressedToImage(chartArtifact{config: config, content: static.NewLayer(packed, chartLayerType)})
 	if err != nil {
 		return nil, nil, err
 	}
-	top.Annotations = map[string]string{"org.opencontainers.image.ref.name": version, "io.containerd.image.name": canonical(repository) + ":" + version}
-	artifact, err = blobs.layout(top, nil, created)
+	top := mutate.IndexAddendum{Add: image, Descriptor: v1.Descriptor{Annotations: nameAnnotations(repository, version)}}
+	artifact, err = layoutTarball(top, nil, created)
 	return packed, artifact, err
+}
+
+// A chartArtifact is a Helm chart as an OCI artifact. It implements
+// [partial.CompressedImageCore], because package mutate only builds images whose
+// configuration is that of a container.
+type chartArtifact struct {
+	config  []byte
+	content v1.Layer
+}
+
+func (a chartArtifact) MediaType() (types.MediaType, error) { return types.OCIManifestSchema1, nil }
+func (a chartArtifact) RawConfigFile() ([]byte, error)      { return a.config, nil }
+
+func (a chartArtifact) LayerByDigest(v1.Hash) (partial.CompressedLayer, error) { return a.content, nil }
+
+func (a chartArtifact) RawManifest() ([]byte, error) {
+	config, err := partial.Descriptor(static.NewLayer(a.config, chartConfigType))
+	if err != nil {
+		return nil, err
+	}
+	content, err := partial.Descriptor(a.content)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(v1.Manifest{
+		SchemaVersion: 2, MediaType: types.OCIManifestSchema1, Config: *config, Layers: []v1.Descriptor{*content},
+	})
 }

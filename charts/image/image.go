@@ -8,18 +8,20 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 	"time"
-)
 
-// Media types of the OCI image specification.
-const (
-	indexType    = "application/vnd.oci.image.index.v1+json"
-	manifestType = "application/vnd.oci.image.manifest.v1+json"
-	configType   = "application/vnd.oci.image.config.v1+json"
-	layerType    = "application/vnd.oci.image.layer.v1.tar+gzip"
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/empty"
+	"github.com/google/go-containerregistry/pkg/v1/layout"
+	"github.com/google/go-containerregistry/pkg/v1/mutate"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
 type options struct {
@@ -30,116 +32,63 @@ type options struct {
 	created  time.Time
 }
 
-type descriptor struct {
-	MediaType   string            `json:"mediaType"`
-	Digest      string            `json:"digest"`
-	Size        int               `json:"size"`
-	Platform    *platform         `json:"platform,omitempty"`
-	Annotations map[string]string `json:"annotations,omitempty"`
-}
-
-type platform struct {
-	Architecture string `json:"architecture"`
-	OS           string `json:"os"`
-}
-
-type manifest struct {
-	SchemaVersion int          `json:"schemaVersion"`
-	MediaType     string       `json:"mediaType"`
-	Config        descriptor   `json:"config"`
-	Layers        []descriptor `json:"layers"`
-}
-
-type index struct {
-	SchemaVersion int          `json:"schemaVersion"`
-	MediaType     string       `json:"mediaType"`
-	Manifests     []descriptor `json:"manifests"`
-}
-
-type config struct {
-	Created      time.Time       `json:"created"`
-	Architecture string          `json:"architecture"`
-	OS           string          `json:"os"`
-	Config       containerConfig `json:"config"`
-	RootFS       rootFS          `json:"rootfs"`
-	History      []history       `json:"history"`
-}
-
-type containerConfig struct {
-	User       string
-	Env        []string
-	Entrypoint []string
-	WorkingDir string
-	Labels     map[string]string
-}
-
-type rootFS struct {
-	Type    string   `json:"type"`
-	DiffIDs []string `json:"diff_ids"`
-}
-
-type history struct {
-	Created   time.Time `json:"created"`
-	CreatedBy string    `json:"created_by"`
-}
-
-// dockerManifest is an element of a docker archive's manifest.json.
-type dockerManifest struct {
-	Config   string
-	RepoTags []string
-	Layers   []string
-}
-
 // build returns the tarball. Of several binaries it makes an image index, of which runtimes take the image for their machine.
 func build(o options) ([]byte, error) {
 	repository, version, err := splitTag(o.tag)
 	if err != nil {
 		return nil, err
 	}
-	blobs := blobs{}
-	var images []descriptor
-	var docker []dockerManifest
+	var images []mutate.IndexAddendum
+	var docker tarball.Manifest
 	for _, binary := range o.binaries {
 		arch, err := checkBinary(binary, o.platform)
 		if err != nil {
 			return nil, err
 		}
-		if slices.ContainsFunc(images, func(d descriptor) bool { return d.Platform.Architecture == arch }) {
+		if slices.ContainsFunc(images, func(a mutate.IndexAddendum) bool { return a.Platform.Architecture == arch }) {
 			return nil, fmt.Errorf("-binary: two binaries were given for linux/%s", arch)
 		}
-		image, archive, err := blobs.addImage(binary, arch, version, o)
+		image, err := newImage(binary, arch, version, o)
 		if err != nil {
 			return nil, err
 		}
-		images, docker = append(images, image), append(docker, archive)
+		manifest, err := image.Manifest()
+		if err != nil {
+			return nil, err
+		}
+		tags := []string{o.tag}
+		if len(o.binaries) > 1 {
+			// Docker gives a shared tag to the last image, so each also gets its own.
+			tags = append(tags, o.tag+"-"+arch)
+		}
+		images = append(images, mutate.IndexAddendum{
+			Add: image, Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}},
+		})
+		docker = append(docker, tarball.Descriptor{
+			Config: blobPath(manifest.Config.Digest.String()), RepoTags: tags,
+			Layers: []string{blobPath(manifest.Layers[0].Digest.String())},
+		})
 	}
 	top := images[0]
 	if len(images) > 1 {
-		// An index in the index: the tools below want one entry, of which they choose the platform themselves.
-		if top, err = blobs.addJSON(indexType, index{SchemaVersion: 2, MediaType: indexType, Manifests: images}); err != nil {
-			return nil, err
-		}
-		for i := range docker { // beside the common name, which is the last one's
-			docker[i].RepoTags = append(docker[i].RepoTags, o.tag+"-"+images[i].Platform.Architecture)
-		}
+		// Import tools expect a single entry and select the platform within it.
+		top = mutate.IndexAddendum{Add: mutate.AppendManifests(empty.Index, images...)}
 	}
-	top.Annotations = map[string]string{
-		"org.opencontainers.image.ref.name": version,                               // skopeo
-		"io.containerd.image.name":          canonical(repository) + ":" + version, // ctr, kind, podman
-	}
-	return blobs.layout(top, docker, o.created)
+	top.Annotations = nameAnnotations(repository, version)
+	return layoutTarball(top, docker, o.created)
 }
 
-// addImage adds the image of one binary, and returns its places in the two tables of contents.
-func (b blobs) addImage(binary []byte, arch, version string, o options) (descriptor, dockerManifest, error) {
-	layer, diffID, err := layerOf(binary, o)
+// newImage returns the single-layer image that contains binary.
+func newImage(binary []byte, arch, version string, o options) (v1.Image, error) {
+	layer, err := layerOf(binary, o)
 	if err != nil {
-		return descriptor{}, dockerManifest{}, err
+		return nil, err
 	}
-	layerAt := b.add(layerType, layer)
-	configAt, err := b.addJSON(configType, config{
-		Created: o.created.UTC(), Architecture: arch, OS: "linux",
-		Config: containerConfig{
+	created := v1.Time{Time: o.created.UTC()}
+	base := mutate.ConfigMediaType(mutate.MediaType(empty.Image, types.OCIManifestSchema1), types.OCIConfigJSON)
+	base, err = mutate.ConfigFile(base, &v1.ConfigFile{
+		Created: created, Architecture: arch, OS: "linux", RootFS: v1.RootFS{Type: "layers"},
+		Config: v1.Config{
 			User: "1337:1337", // Istio's proxy user: the pod says so too, and OpenShift may override it
 			Env: []string{
 				"PATH=/usr/local/bin:/usr/bin:/bin", // `kubectl exec … -- pilot-agent request` names no directory
@@ -153,56 +102,57 @@ func (b blobs) addImage(binary []byte, arch, version string, o options) (descrip
 				"org.opencontainers.image.source": "https://github.com/gowaypoint/gowaypoint", "org.opencontainers.image.licenses": "Apache-2.0",
 			},
 		},
-		RootFS:  rootFS{Type: "layers", DiffIDs: []string{diffID}},
-		History: []history{{Created: o.created.UTC(), CreatedBy: "gowaypoint charts/image"}},
 	})
-	if err != nil {
-		return descriptor{}, dockerManifest{}, err
-	}
-	image, err := b.addJSON(manifestType, manifest{SchemaVersion: 2, MediaType: manifestType, Config: configAt, Layers: []descriptor{layerAt}})
-	image.Platform = &platform{Architecture: arch, OS: "linux"}
-	return image, dockerManifest{Config: blobPath(configAt.Digest), RepoTags: []string{o.tag}, Layers: []string{blobPath(layerAt.Digest)}}, err
-}
-
-// layout returns the tarball of an OCI image layout that has one entry; with docker it is a docker archive too.
-func (b blobs) layout(top descriptor, docker []dockerManifest, created time.Time) ([]byte, error) {
-	indexJSON, err := json.Marshal(index{SchemaVersion: 2, MediaType: indexType, Manifests: []descriptor{top}})
 	if err != nil {
 		return nil, err
 	}
-	files := []entry{
-		{path: "oci-layout", mode: 0o644, data: []byte(`{"imageLayoutVersion":"1.0.0"}`)},
-		{path: "index.json", mode: 0o644, data: indexJSON},
+	return mutate.Append(base, mutate.Addendum{
+		Layer: layer, History: v1.History{Created: created, CreatedBy: "gowaypoint charts/image"},
+	})
+}
+
+// nameAnnotations returns the annotations from which import tools read an
+// image's name.
+func nameAnnotations(repository, version string) map[string]string {
+	return map[string]string{
+		"org.opencontainers.image.ref.name": version,                               // skopeo
+		"io.containerd.image.name":          canonical(repository) + ":" + version, // ctr, kind, podman
+	}
+}
+
+// layoutTarball returns a reproducible tarball of an OCI image layout whose only
+// entry is top. If docker is not nil, the tarball is also a Docker archive.
+func layoutTarball(top mutate.IndexAddendum, docker tarball.Manifest, created time.Time) ([]byte, error) {
+	dir, err := os.MkdirTemp("", "image")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	if _, err := layout.Write(dir, mutate.AppendManifests(empty.Index, top)); err != nil {
+		return nil, err
+	}
+	var files []entry
+	err = fs.WalkDir(os.DirFS(dir), ".", func(name string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		data, err := os.ReadFile(filepath.Join(dir, name))
+		files = append(files, entry{path: name, mode: 0o644, data: data})
+		return err
+	})
+	if err != nil {
+		return nil, err
 	}
 	if docker != nil {
-		dockerJSON, err := json.Marshal(docker)
+		data, err := json.Marshal(docker)
 		if err != nil {
 			return nil, err
 		}
-		files = append(files, entry{path: "manifest.json", mode: 0o644, data: dockerJSON})
-	}
-	for digest, data := range b {
-		files = append(files, entry{path: blobPath(digest), mode: 0o644, data: data})
+		files = append(files, entry{path: "manifest.json", mode: 0o644, data: data})
 	}
 	var out bytes.Buffer
-	if err := writeTar(&out, files, created); err != nil {
-		return nil, err
-	}
-	return out.Bytes(), nil
-}
-
-// blobs are the contents by digest.
-type blobs map[string][]byte
-
-func (b blobs) add(mediaType string, data []byte) descriptor {
-	digest := "sha256:" + hexDigest(data)
-	b[digest] = data
-	return descriptor{MediaType: mediaType, Digest: digest, Size: len(data)}
-}
-
-func (b blobs) addJSON(mediaType string, v any) (descriptor, error) {
-	data, err := json.Marshal(v)
-	return b.add(mediaType, data), err
+	err = writeTar(&out, files, created)
+	return out.Bytes(), err
 }
 
 func hexDigest(data []byte) string {

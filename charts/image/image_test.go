@@ -123,7 +123,7 @@ func TestImage(t *testing.T) {
 			if !slices.IsSorted(names) {
 				t.Errorf("not sorted: %v", names)
 			}
-			if got := string(files["oci-layout"].data); got != `{"imageLayoutVersion":"1.0.0"}` {
+			if got := parse[map[string]string](t, files["oci-layout"].data); len(got) != 1 || got["imageLayoutVersion"] != "1.0.0" {
 				t.Errorf("oci-layout %s", got)
 			}
 			ix := parse[index](t, files["index.json"].data)

@@ -10,6 +10,10 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	v1 "github.com/google/go-containerregistry/pkg/v1"
+	"github.com/google/go-containerregistry/pkg/v1/tarball"
+	"github.com/google/go-containerregistry/pkg/v1/types"
 )
 
 // entry is a directory (path ends in "/"), a hard link (link is set) or a file.
@@ -26,8 +30,8 @@ const (
 	agent     = "usr/local/bin/pilot-agent"
 )
 
-// layerOf returns the only layer of a binary's image, compressed, and the digest of what is in it.
-func layerOf(binary []byte, o options) (layer []byte, diffID string, err error) {
+// This returns the image layer that contains binary and the files it needs.
+func layerOf(binary []byte, o options) (v1.Layer, error) {
 	files := []entry{
 		{path: agent, mode: 0o755, data: binary},
 		{path: "usr/local/bin/waypoint", mode: 0o755, link: agent},
@@ -50,21 +54,13 @@ func layerOf(binary []byte, o options) (layer []byte, diffID string, err error) 
 	if o.ca != nil {
 		files = append(files, entry{path: strings.TrimPrefix(systemCA, "/"), mode: 0o644, data: o.ca})
 	}
-	var plain, packed bytes.Buffer
+	var plain bytes.Buffer
 	if err := writeTar(&plain, files, o.created); err != nil {
-		return nil, "", err
+		return nil, err
 	}
-	zip, err := gzip.NewWriterLevel(&packed, gzip.BestCompression)
-	if err != nil {
-		return nil, "", err
-	}
-	if _, err := zip.Write(plain.Bytes()); err != nil {
-		return nil, "", err
-	}
-	if err := zip.Close(); err != nil {
-		return nil, "", err
-	}
-	return packed.Bytes(), "sha256:" + hexDigest(plain.Bytes()), nil
+	open := func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(plain.Bytes())), nil }
+	return tarball.LayerFromOpener(open, tarball.WithMediaType(types.OCILayer),
+		tarball.WithCompressionLevel(gzip.BestCompression), tarball.WithCompressedCaching)
 }
 
 // writeTar writes the entries sorted by path, with the directories that lead to them before them. A link sorts after its target only if

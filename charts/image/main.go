@@ -96,11 +96,11 @@ func run(args []string, epoch string) error {
 				"are compromised: %s\n", strings.Join(left, ", "))
 		}
 	}
-	tarball, err := build(o)
+	archive, err := build(o)
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(*out, tarball, 0o644) //nolint:gosec // an image is no secret
+	return os.WriteFile(*out, archive, 0o644) //nolint:gosec // an image is no secret
 }
 
 // defaultCA is the CA bundle of this machine, or [systemCA] if there is none.
