@@ -30,21 +30,26 @@ func demoCommand(extensions []extend.Extension) *cobra.Command {
 	var once bool
 	var begin string
 	c := &cobra.Command{
-		Use:   "demo",
+		Use:   "demo [FILE|DIR...]",
 		Short: "Run a waypoint and a small mesh locally, without a cluster",
 		Long: `Run the waypoint on loopback with an embedded control plane, a CA, a client and a
 hello-world service.
 
-Use -f to load your own manifests. The demo reloads them when they change. A
-single policy or route is enough: the demo adds its built-in manifests and
-generates any Services and clients that yours refer to. If your manifests include
-a Gateway, they are treated as the complete mesh.`,
+To load your own manifests, pass files or directories, with or without -f. The
+demo reloads them when they change. A single policy or route is enough: the demo
+adds its built-in manifests and generates any Services and clients that yours
+refer to. If your manifests include a waypoint and a Service, they are treated as
+the complete mesh.`,
 		Example: `  waypoint demo -f policy.yaml
+  waypoint demo --traffic
   waypoint demo --init mesh/ && waypoint demo -f mesh/
   waypoint demo -f policy.yaml --backend cart=localhost:3000`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
-			o.Out = cmd.OutOrStdout()
+		Args: cobra.ArbitraryArgs,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			o.Out, o.Paths = cmd.OutOrStdout(), append(o.Paths, args...)
+			if o.Traffic && (once || begin != "") {
+				return usageError{errors.New("--traffic cannot be combined with --once or --init")}
+			}
 			if err := addresses(&o); err != nil {
 				return usageError{err}
 			}
@@ -70,6 +75,7 @@ a Gateway, they are treated as the complete mesh.`,
 	c.Flags().StringVar(&begin, "init", "", "write the built-in manifests to this directory and exit")
 	c.Flags().StringToStringVar(&o.Backends, "backend", nil, "use your own local server as a Service's backend, such "+
 		"as cart=localhost:3000")
+	c.Flags().BoolVar(&o.Traffic, "traffic", false, "run a small shop with generated requests, some denials and a failing Service")
 	c.Flags().BoolVar(&once, "once", false, "run a built-in scenario, print the results and exit (with code 1 if a "+
 		"response is unexpected)")
 	c.Flags().StringVar(&o.Listen, "listen", "", "address for test requests (default 127.0.0.1:8080, or a free port "+

@@ -43,8 +43,9 @@ type entry struct {
 
 // line is the pod that calls, and what it speaks.
 type line struct {
-	pod   netip.Addr
-	http2 bool
+	pod     netip.Addr
+	account manifests.Account
+	http2   bool
 }
 
 func newEntry(s *stack) (*entry, error) {
@@ -140,7 +141,7 @@ func (e *entry) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (e *entry) transport(as *manifests.Pod, http2 bool) *http.Transport {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	t := e.transports[line{as.IP, http2}]
+	t := e.transports[line{as.IP, as.Account, http2}]
 	if t == nil {
 		s := e.stack
 		waypoint := manifests.Account(s.mesh.Load().Waypoint).Principal()
@@ -156,7 +157,7 @@ func (e *entry) transport(as *manifests.Pod, http2 bool) *http.Transport {
 				return s.client.Tunnel(ctx, as, netip.AddrPortFrom(s.address, 15008), waypoint, address)
 			},
 		}
-		e.transports[line{as.IP, http2}] = t
+		e.transports[line{as.IP, as.Account, http2}] = t
 	}
 	return t
 }
@@ -164,7 +165,9 @@ func (e *entry) transport(as *manifests.Pod, http2 bool) *http.Transport {
 // defaultCaller is who calls when nobody says otherwise, if there is such a service account.
 const defaultCaller = "curl"
 
-// caller finds the pod of a service account. Without a name it is curl, or the first account that no service's pod has.
+// This returns the pod of the service account name, and creates a client if the
+// manifests have no such pod. If name is empty, it returns the pod of curl, or
+// else the first pod that is not behind a Service.
 func caller(m *manifests.Mesh, name string) (*manifests.Pod, error) {
 	ns, account, ok := strings.Cut(name, "/")
 	if !ok {
@@ -193,7 +196,14 @@ func caller(m *manifests.Mesh, name string) (*manifests.Pod, error) {
 	if name == "" && first != nil {
 		return first, nil
 	}
-	return nil, fmt.Errorf("%s: unknown service account %q; available service accounts: %v", asHeader, name, m.Accounts)
+	if name == "" {
+		account = defaultCaller
+	}
+	a := manifests.Account{Namespace: cmp.Or(ns, "default"), Name: account}
+	if !a.IsValid() {
+		return nil, fmt.Errorf("%s: invalid service account %q; expected NAME or NAMESPACE/NAME in lowercase", asHeader, name)
+	}
+	return manifests.NewClient(a), nil
 }
 
 // meshHost is a Host that may name a service: not the way in itself.

@@ -69,7 +69,6 @@ func (a *asking) find(as *manifests.Pod, allowed bool) *example {
 	if found, err := witness.Of(a.mesh.Policies, witness.Options{Target: targetOf(a.mesh, a.service), Defaults: tries[0], Limit: manyTries}); err == nil {
 		tries = append(tries, found.Queries...)
 	}
-	_, explicit := caller(a.mesh, as.Account.String())
 	standard, _ := caller(a.mesh, "")
 	for _, q := range tries {
 		if !typeable(&q, len(a.mesh.Authentications) > 0) {
@@ -86,7 +85,7 @@ func (a *asking) find(as *manifests.Pod, allowed bool) *example {
 			passes = passes && (f.Enforced == nil || f.Enforced.Decide(r).Allowed)
 		}
 		if passes == allowed {
-			return &example{Query: q, as: as, named: as != standard && explicit == nil}
+			return &example{Query: q, as: as, named: as != standard}
 		}
 	}
 	return nil

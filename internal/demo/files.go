@@ -11,10 +11,14 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 )
 
-// readFiles reads the manifests in paths and completes them with the embedded
+// readFiles reads the manifests in o.Paths and completes them with the embedded
 // ones. The notes are for the user.
-func readFiles(paths []string) (files []manifests.File, notes []string, err error) {
-	defaults, err := embeddedFiles("default")
+func readFiles(o Options) (files []manifests.File, notes []string, err error) {
+	paths, dir := o.Paths, "default"
+	if o.Traffic {
+		dir = "shop"
+	}
+	defaults, err := embeddedFiles(dir)
 	if err != nil || len(paths) == 0 {
 		return defaults, nil, err
 	}
@@ -24,7 +28,13 @@ func readFiles(paths []string) (files []manifests.File, notes []string, err erro
 	}
 	files, made := manifests.Complete(own, defaults)
 	if len(top) > 0 && len(top) < len(own) {
-		if _, err := manifests.Load(files); err != nil { // a subfolder may hold what was never meant for the demo
+		// A subdirectory may hold files that are not meant for the demo, such as
+		// older versions of the same objects.
+		mesh, err := manifests.Load(files)
+		if err == nil && mesh.Redefined != "" {
+			err = fmt.Errorf("%s is defined more than once", mesh.Redefined)
+		}
+		if err != nil {
 			alone, madeAlone := manifests.Complete(top, defaults)
 			if _, other := manifests.Load(alone); other == nil {
 				files, made = alone, madeAlone

@@ -52,7 +52,7 @@ func startOn(t *testing.T, o Options, files map[string]string) (s *stack, notes 
 	if len(files) == 0 {
 		o.Paths = nil
 	}
-	all, notes, err := readFiles(o.Paths)
+	all, notes, err := readFiles(o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -151,11 +151,11 @@ func TestSubfolderThatDoesNotFit(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(filepath.Join(dir, "old", "mesh.yaml"), text, 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "old", "mesh.yaml"), bytes.ReplaceAll(text, []byte("5000"), []byte("80")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	files, notes, err := readFiles([]string{dir})
-	if err != nil || len(files) != 2 || !strings.Contains(notes[0], "duplicate definition") {
+	files, notes, err := readFiles(Options{Paths: []string{dir}})
+	if err != nil || len(files) != 2 || !strings.Contains(notes[0], "is defined more than once") {
 		t.Errorf("%v, %d files, %q", err, len(files), notes)
 	}
 }
@@ -231,7 +231,7 @@ func TestSeveralPaths(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	files, _, err := readFiles([]string{filepath.Join(dirs[0], "policy.yaml"), dirs[1], dirs[0]})
+	files, _, err := readFiles(Options{Paths: []string{filepath.Join(dirs[0], "policy.yaml"), dirs[1], dirs[0]}})
 	if err != nil {
 		t.Fatal(err)
 	}

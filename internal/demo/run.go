@@ -7,7 +7,7 @@ import (
 
 // Run starts the demo and serves until ctx ends: it prints a line for each request and takes changes of the manifests.
 func Run(ctx context.Context, o Options) error {
-	files, notes, err := readFiles(o.Paths)
+	files, notes, err := readFiles(o)
 	if err != nil {
 		return err
 	}
@@ -26,7 +26,10 @@ func Run(ctx context.Context, o Options) error {
 	}
 	seen := s.lines.watch()
 	s.greet(o.Out) // only now: a script may act on it at once
-	s.say(append(notes, s.mesh.Load().LeftOut...))
+	s.say(notes)
+	if o.Traffic {
+		defer s.startTraffic(ctx)()
+	}
 	for {
 		select {
 		case <-ctx.Done():
@@ -46,7 +49,7 @@ func Run(ctx context.Context, o Options) error {
 
 // reload takes the manifests as they are now. What is wrong with them is printed, and the former ones stay in force.
 func (s *stack) reload(ctx context.Context) {
-	files, notes, err := readFiles(s.o.Paths)
+	files, notes, err := readFiles(s.o)
 	if err == nil {
 		err = s.apply(ctx, files)
 	}
@@ -55,12 +58,16 @@ func (s *stack) reload(ctx context.Context) {
 		return
 	}
 	m := s.mesh.Load()
-	s.say(append(notes, m.LeftOut...))
+	s.say(notes)
 	fmt.Fprintf(s.o.Out, "applied manifests: %d services, %d policies, %d routes\n", len(m.Services), len(m.Policies), len(m.Routes))
 }
 
+// This prints notes, followed by the warnings about the current manifests.
 func (s *stack) say(notes []string) {
 	for _, n := range notes {
 		fmt.Fprintln(s.o.Out, "note:", n)
+	}
+	for _, w := range s.mesh.Load().Warnings {
+		fmt.Fprintln(s.o.Out, "warning:", w)
 	}
 }

@@ -29,7 +29,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/xdsclient"
 )
 
-//go:embed default/*.yaml once/*.yaml
+//go:embed default/*.yaml once/*.yaml shop/*.yaml
 var embedded embed.FS
 
 // Options are those of the command.
@@ -37,6 +37,9 @@ type Options struct {
 	// Paths are manifest files or directories. Their manifests are added to the
 	// embedded ones, unless they describe a whole mesh.
 	Paths []string
+	// Traffic replaces the embedded manifests with a small shop, and makes [Run]
+	// generate requests.
+	Traffic bool
 	// Backends are host:port by the name of a Service, <name> or <name>.<namespace>: programs of the user's in place of the demo's.
 	Backends map[string]string
 	// Listen is the way in; default 127.0.0.1:8080, or any port when that is taken.
@@ -85,12 +88,9 @@ type stack struct {
 	closers   []func()      // in order of start
 }
 
-// waypointIP is the waypoint pod's address. It is out of the range from which pods get theirs.
-var waypointIP = netip.MustParseAddr("10.245.0.1")
-
 // start brings everything up and waits until the waypoint is ready. Close ends it.
 func start(ctx context.Context, o Options, files []manifests.File) (s *stack, err error) {
-	s = &stack{o: o, address: waypointIP, network: node.NewNetwork(), ready: make(chan struct{})}
+	s = &stack{o: o, address: manifests.WaypointIP, network: node.NewNetwork(), ready: make(chan struct{})}
 	defer func() {
 		if err != nil {
 			s.Close()

@@ -25,7 +25,7 @@ func TestAskedWhileItStarts(t *testing.T) {
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	files, _, err := readFiles(nil)
+	files, _, err := readFiles(Options{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,7 +2,9 @@ package manifest
 
 import (
 	"regexp"
+	"strconv"
 	"strings"
+	"time"
 
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
@@ -84,6 +86,9 @@ func (p *problems) checkField(path string, n *node, f protoreflect.FieldDescript
 func (p *problems) checkValue(path string, n *node, f protoreflect.FieldDescriptor, both bool) {
 	switch f.Kind() {
 	case protoreflect.MessageKind:
+		if f.Message().FullName() == "google.protobuf.Duration" {
+			normalizeDuration(n)
+		}
 		p.checkMessage(path, n, f.Message(), both)
 	case protoreflect.StringKind:
 		p.wantsText(path, n)
@@ -108,4 +113,14 @@ func (p *problems) checkValue(path string, n *node, f protoreflect.FieldDescript
 // isWellKnown is for messages with a JSON form of their own, such as durations and structs.
 func isWellKnown(m protoreflect.MessageDescriptor) bool {
 	return m.FullName().Parent() == "google.protobuf"
+}
+
+// normalizeDuration rewrites a Go duration such as "500ms" or "1m30s" as seconds.
+// istiod accepts that syntax, but protojson does not.
+func normalizeDuration(n *node) {
+	if d, err := time.ParseDuration(n.text); err == nil && n.kind == isText {
+		if text := strconv.FormatFloat(d.Seconds(), 'f', 9, 64) + "s"; text != n.text {
+			n.text = text
+		}
+	}
 }

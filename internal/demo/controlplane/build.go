@@ -3,6 +3,7 @@ package controlplane
 import (
 	"fmt"
 	"maps"
+	"path"
 	"slices"
 
 	"google.golang.org/protobuf/proto"
@@ -61,19 +62,18 @@ func Build(mesh *manifests.Mesh, o Options) (Resources, error) {
 	if o.Collector != "" {
 		clusters = append(clusters, b.collector())
 	}
-	add := func(s *manifests.Service, p *manifests.Port, kind string, pods []*manifests.Pod) {
-		c := b.inboundVIP(s, p, kind)
+	add := func(s *manifests.Service, p *manifests.Port, kind, subset string, pods []*manifests.Pod) {
+		c := b.inboundVIP(s, p, path.Join(kind, subset))
+		b.applyTrafficPolicy(c, mesh.TrafficPolicy(s, p.Number, subset))
 		clusters = append(clusters, c)
 		out.add(xdsclient.TypeEndpoint, c.GetName(), b.endpoints(c.GetName(), pods, p))
 	}
-	for _, s := range mesh.Services {
+	for _, s := range upstreamServices(mesh) {
 		for i := range s.Ports {
 			for _, kind := range kinds(&s.Ports[i]) {
-				add(s, &s.Ports[i], kind, mesh.Endpoints(s))
-				for _, subset := range mesh.Subsets {
-					if subset.Namespace == s.Namespace && subset.Service == s.Name {
-						add(s, &s.Ports[i], kind+"/"+subset.Name, subset.Of(mesh.Endpoints(s)))
-					}
+				add(s, &s.Ports[i], kind, "", mesh.Endpoints(s))
+				for _, subset := range mesh.Subsets(s) {
+					add(s, &s.Ports[i], kind, subset.GetName(), manifests.SelectPods(mesh.Endpoints(s), subset.GetLabels()))
 				}
 			}
 		}
@@ -85,6 +85,22 @@ func Build(mesh *manifests.Mesh, o Options) (Resources, error) {
 		out.add(xdsclient.TypeWorkload, workloadUID(p), workload(p))
 	}
 	return out, b.err
+}
+
+// upstreamServices returns the Services that need clusters: those that use the
+// waypoint, and the backends of its routes.
+func upstreamServices(mesh *manifests.Mesh) []*manifests.Service {
+	services := slices.Clone(mesh.Services)
+	for _, route := range mesh.Routes {
+		for _, rule := range route.Rules {
+			for _, backend := range rule.Backends {
+				if s := mesh.RouteBackend(backend); s != nil && !slices.Contains(services, s) {
+					services = append(services, s)
+				}
+			}
+		}
+	}
+	return services
 }
 
 // kinds says whether a port is served as HTTP, as TCP, or as either.

@@ -35,7 +35,7 @@ import (
 func (b *builder) httpChain(s *manifests.Service, p *manifests.Port) *listenerv3.FilterChain {
 	name := chainName(s, p.Number, "http")
 	m := b.httpManager(p.Number, b.serviceRoutes(name, s, p),
-		slices.Concat(b.plugins(s, "AUTHN"), b.authentication(s), b.plugins(s, "AUTHZ"), b.rules(s, false).HTTPFilters()), b.plugins(s, "STATS", "", "UNSPECIFIED_PHASE"))
+		slices.Concat(b.plugins(s, "AUTHN"), b.authentication(s), b.plugins(s, "AUTHZ"), b.rules(s, false).HTTPFilters()), b.plugins(s, "STATS", ""))
 	if p.Protocol == manifests.HTTP2 {
 		m.Http2ProtocolOptions = &corev3.Http2ProtocolOptions{}
 	}

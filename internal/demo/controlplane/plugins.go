@@ -11,6 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/demo/manifests"
 
 	corev3 "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	luav3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/lua/v3"
 	httpwasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/http/wasm/v3"
 	hcmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/filters/network/http_connection_manager/v3"
 	wasmv3 "github.com/envoyproxy/go-control-plane/envoy/extensions/wasm/v3"
@@ -21,7 +22,7 @@ import (
 func (b *builder) plugins(s *manifests.Service, phases ...string) (out []*hcmv3.HttpFilter) {
 	var list []manifests.Plugin
 	for _, p := range b.mesh.Plugins {
-		if slices.Contains(phases, p.Phase) && p.Of(s) {
+		if slices.Contains(phases, p.Phase) && p.AppliesTo(s) {
 			list = append(list, p)
 		}
 	}
@@ -29,6 +30,12 @@ func (b *builder) plugins(s *manifests.Service, phases ...string) (out []*hcmv3.
 		return cmp.Or(cmp.Compare(slices.Index(phases, p.Phase), slices.Index(phases, q.Phase)), cmp.Compare(q.Priority, p.Priority))
 	})
 	for _, p := range list {
+		if p.URL == "" {
+			out = append(out, b.httpFilter("extensions.istio.io/trafficextension/"+p.Namespace+"."+p.Name, &luav3.Lua{
+				DefaultSourceCode: &corev3.DataSource{Specifier: &corev3.DataSource_InlineString{InlineString: p.Lua}},
+			}))
+			continue
+		}
 		policy := wasmv3.FailurePolicy_FAIL_CLOSED
 		if p.FailOpen {
 			policy = wasmv3.FailurePolicy_FAIL_OPEN

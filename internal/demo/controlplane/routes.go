@@ -37,7 +37,9 @@ func (b *builder) serviceRoutes(name string, s *manifests.Service, p *manifests.
 		}
 	}
 	if !found {
-		return b.routeConfig(name, p.Number, []*routev3.Route{b.defaultRoute(name, s.Host(), p.Number)}, true)
+		route := b.defaultRoute(name, s.Host(), p.Number)
+		route.GetRoute().HashPolicy = hashPolicy(b.mesh.TrafficPolicy(s, p.Number, ""))
+		return b.routeConfig(name, p.Number, []*routev3.Route{route}, true)
 	}
 	if !ordered {
 		slices.SortStableFunc(candidates, func(a, b candidate) int { return -slices.Compare(a.rank, b.rank) })
@@ -96,6 +98,9 @@ func (b *builder) candidates(r *manifests.Route, s *manifests.Service, p *manife
 	var out []candidate
 	for i, rule := range r.Rules {
 		for _, m := range rule.Matches {
+			if m.Port != 0 && m.Port != p.Number {
+				continue
+			}
 			route := &routev3.Route{
 				Name: cmp.Or(rule.Name, fmt.Sprintf("%s.%s.%d", r.Namespace, r.Name, i)), Match: match(&m), Decorator: operation(s.Host(), p.Number),
 				Metadata: b.istioMetadata(map[string]any{"config": fmt.Sprintf(
@@ -138,13 +143,23 @@ func match(m *manifests.Match) *routev3.RouteMatch {
 		case p.Value != "/":
 			out.PathSpecifier = &routev3.RouteMatch_PathSeparatedPrefix{PathSeparatedPrefix: strings.TrimSuffix(p.Value, "/")}
 		}
-		out.CaseSensitive = wrapperspb.Bool(true)
+		out.CaseSensitive = wrapperspb.Bool(!m.IgnorePathCase)
 	}
 	if m.Method != "" {
 		out.Headers = append(out.Headers, headerMatch(":method", exact(m.Method)))
 	}
 	for _, h := range m.Headers {
 		out.Headers = append(out.Headers, headerMatch(strings.ToLower(h.Name), value(h)))
+	}
+	for _, h := range m.WithoutHeaders {
+		without := headerMatch(strings.ToLower(h.Name), value(h))
+		if h.Value == ".*" {
+			without.HeaderMatchSpecifier = &routev3.HeaderMatcher_PresentMatch{PresentMatch: true}
+		} else {
+			without.TreatMissingHeaderAsEmpty = true
+		}
+		without.InvertMatch = true
+		out.Headers = append(out.Headers, without)
 	}
 	for _, q := range m.Query {
 		out.QueryParameters = append(out.QueryParameters, &routev3.QueryParameterMatcher{
@@ -196,9 +211,16 @@ func (b *builder) action(route *routev3.Route, rule *manifests.Rule, m *manifest
 		return
 	}
 	var live []manifests.Backend
+	var hash []*routev3.RouteAction_HashPolicy
 	for _, backend := range rule.Backends {
 		if backend.Weight > 0 {
-			backend.Port = cmp.Or(backend.Port, port)
+			if s := b.mesh.RouteBackend(backend); s != nil {
+				if len(s.Ports) == 1 { // Istio's default for a destination without a port
+					backend.Port = cmp.Or(backend.Port, s.Ports[0].Number)
+				}
+				backend.Port = cmp.Or(backend.Port, port)
+				hash = append(hash, hashPolicy(b.mesh.TrafficPolicy(s, backend.Port, backend.Subset))...)
+			}
 			live = append(live, backend)
 		}
 	}
@@ -208,7 +230,8 @@ func (b *builder) action(route *routev3.Route, rule *manifests.Rule, m *manifest
 	}
 	timeout := durationpb.New(rule.Timeout)
 	a := &routev3.RouteAction{
-		ClusterNotFoundResponseCode: routev3.RouteAction_INTERNAL_SERVER_ERROR, Timeout: timeout, RetryPolicy: b.retries(),
+		ClusterNotFoundResponseCode: routev3.RouteAction_INTERNAL_SERVER_ERROR, Timeout: timeout,
+		RetryPolicy: b.retryPolicy(rule.Retries), HashPolicy: hash,
 		MaxGrpcTimeout: timeout, //nolint:staticcheck // deprecated, and what istiod sends
 	}
 	if len(live) == 1 {
@@ -228,7 +251,7 @@ func (b *builder) action(route *routev3.Route, rule *manifests.Rule, m *manifest
 
 // destination is the cluster of a backend. One that is not there gets the name that istiod gives it, and answers 500.
 func (b *builder) destination(backend manifests.Backend) string {
-	s := b.mesh.Service(backend.Namespace, backend.Name)
+	s := b.mesh.RouteBackend(backend)
 	if s == nil || s.Port(backend.Port) == nil {
 		return "UnknownService"
 	}

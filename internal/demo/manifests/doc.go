@@ -1,11 +1,12 @@
-// Package manifests reads Kubernetes manifests, as kubectl takes them, into what the demo's control plane needs to know.
+// Package manifests converts Kubernetes manifests into the [Mesh] that the demo
+// simulates.
 //
 //	mesh, err := manifests.Load(files)
 //
-// The kinds are Namespace, ServiceAccount, Service, Deployment, Pod, Gateway (class istio-waypoint), HTTPRoute,
-// VirtualService, DestinationRule, AuthorizationPolicy and RequestAuthentication. Nothing is left out in silence: a kind, a field or a value that the demo cannot honour is an error that
-// names file, document and field. Fields of pods that cannot matter here, such as images and probes, are the exception; they
-// are named in types.go, one by one. The demo runs its own hello-world program for each pod.
+// Invalid manifests are errors that name the file, line and field. Valid
+// configuration that the demo cannot simulate is skipped and listed in
+// [Mesh.Warnings], unless skipping it could change which requests are allowed.
+// In that case it is an error.
 //
-// Addresses that the API server would assign are made of the object's name, so that they stay the same over reloads.
+// Addresses are derived from object names, so they stay the same across reloads.
 package manifests

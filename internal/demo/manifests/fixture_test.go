@@ -93,8 +93,8 @@ func describe(m *Mesh) string {
 	for _, p := range m.Policies {
 		out = append(out, fmt.Sprintf("policy %s/%s %s", p.Namespace, p.Name, p.Spec.GetAction()))
 	}
-	for _, left := range m.LeftOut {
-		out = append(out, "left out: "+left)
+	for _, left := range m.Warnings {
+		out = append(out, "warning: "+left)
 	}
 	return strings.Join(out, "\n")
 }

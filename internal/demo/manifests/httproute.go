@@ -4,124 +4,31 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
+	"google.golang.org/protobuf/types/known/durationpb"
 	networkingv1 "istio.io/api/networking/v1alpha3"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
-
-// Route is an HTTPRoute of Services, or a VirtualService.
-type Route struct {
-	Namespace, Name string
-	Parents         []Parent
-	Rules           []Rule
-	// Ordered says that the first rule that matches counts, as in a VirtualService, and not the one that says most.
-	Ordered bool
-	doc     *document
-}
-
-// Parent is a service that a route is for. Port 0: all of its ports.
-type Parent struct {
-	Namespace, Name string
-	Port            uint16
-}
-
-// Rule is one rule of a route.
-type Rule struct {
-	Name     string // "" : none
-	Matches  []Match
-	Filters  []Filter
-	Backends []Backend
-	Timeout  time.Duration // 0: none
-	// Fault and Direct are a VirtualService's.
-	Fault  *networkingv1.HTTPFaultInjection
-	Direct *networkingv1.HTTPDirectResponse
-}
-
-// Match is what a request has to look like; all parts have to hold.
-type Match struct {
-	Path    *PathMatch   `json:"path"`
-	Headers []ValueMatch `json:"headers"`
-	Query   []ValueMatch `json:"queryParams"`
-	Method  string       `json:"method"`
-}
-
-// PathMatch has Type Exact, PathPrefix (default) or RegularExpression, or of a VirtualService TextPrefix.
-type PathMatch struct {
-	Type  string `json:"type"`
-	Value string `json:"value"`
-}
-
-// ValueMatch is for a header or a query parameter; Type is Exact (default) or RegularExpression, or of a VirtualService Prefix.
-type ValueMatch struct {
-	Type  string `json:"type"`
-	Name  string `json:"name"`
-	Value string `json:"value"`
-}
-
-// Filter changes what passes. The field that belongs to Type is set.
-type Filter struct {
-	Type     string          `json:"type"`
-	Request  *HeaderModifier `json:"requestHeaderModifier"`
-	Response *HeaderModifier `json:"responseHeaderModifier"`
-	Redirect *Redirect       `json:"requestRedirect"`
-	Rewrite  *Rewrite        `json:"urlRewrite"`
-}
-
-// HeaderModifier sets, adds and removes headers.
-type HeaderModifier struct {
-	Set    []Header `json:"set"`
-	Add    []Header `json:"add"`
-	Remove []string `json:"remove"`
-}
-
-// Header is a name and a value.
-type Header struct {
-	Name  string `json:"name"`
-	Value string `json:"value"`
-}
-
-// Redirect answers with a Location.
-type Redirect struct {
-	Scheme     string        `json:"scheme"`
-	Hostname   string        `json:"hostname"`
-	Path       *PathModifier `json:"path"`
-	Port       uint16        `json:"port"`
-	StatusCode int           `json:"statusCode"`
-}
-
-// Rewrite changes host and path before the request is sent on.
-type Rewrite struct {
-	Hostname string        `json:"hostname"`
-	Path     *PathModifier `json:"path"`
-}
-
-// PathModifier has Type ReplaceFullPath or ReplacePrefixMatch, or of a VirtualService Literal: Prefix takes the place of what matched, as it is.
-type PathModifier struct {
-	Type   string `json:"type"`
-	Full   string `json:"replaceFullPath"`
-	Prefix string `json:"replacePrefixMatch"`
-}
-
-// Backend is where a part of the requests goes.
-type Backend struct {
-	Namespace, Name string
-	Port            uint16 // 0, of a VirtualService: that of the request
-	Weight          uint32
-	Subset          string // "": all pods
-}
 
 type httpRouteSpec struct {
 	ParentRefs []parentRef `json:"parentRefs"`
+	Hostnames  []string    `json:"hostnames"`
 	Rules      []routeRule `json:"rules"`
+
+	_ struct{} `others:"useDefaultGateways"`
 }
 
 type parentRef struct {
-	Group     *string `json:"group"`
-	Kind      *string `json:"kind"`
-	Namespace string  `json:"namespace"`
-	Name      string  `json:"name"`
-	Port      uint16  `json:"port"`
+	Group       *string `json:"group"`
+	Kind        string  `json:"kind"`
+	Namespace   string  `json:"namespace"`
+	Name        string  `json:"name"`
+	Port        uint16  `json:"port"`
+	SectionName string  `json:"sectionName"`
 }
 
 type routeRule struct {
@@ -133,88 +40,146 @@ type routeRule struct {
 		Request        string `json:"request"`
 		BackendRequest string `json:"backendRequest"`
 	} `json:"timeouts"`
+	Retry *struct {
+		Attempts *int32 `json:"attempts"`
+		Codes    []int  `json:"codes"`
+		Backoff  string `json:"backoff"`
+	} `json:"retry"`
+	SessionPersistence manifest.RawJSON `json:"sessionPersistence"`
 }
 
 type backendRef struct {
-	Group     string  `json:"group"`
-	Kind      string  `json:"kind"`
-	Namespace string  `json:"namespace"`
-	Name      string  `json:"name"`
-	Port      uint16  `json:"port"`
-	Weight    *uint32 `json:"weight"`
+	Group     string   `json:"group"`
+	Kind      string   `json:"kind"`
+	Namespace string   `json:"namespace"`
+	Name      string   `json:"name"`
+	Port      uint16   `json:"port"`
+	Weight    *uint32  `json:"weight"`
+	Filters   []Filter `json:"filters"`
 }
 
-func (r *reader) httpRoute(d *document) error {
+func (r *reader) readHTTPRoute(d *document) error {
 	var spec httpRouteSpec
-	if err := d.spec(&spec); err != nil {
+	if err := d.DecodeSpec(&spec); err != nil {
 		return err
 	}
-	out := &Route{Namespace: d.Metadata.Namespace, Name: d.Metadata.Name, doc: d}
+	if len(spec.ParentRefs) == 0 {
+		r.warnf(d, "skipped because it has no parentRefs")
+	}
+	route := &Route{Namespace: d.Namespace, Name: d.Name, doc: d}
 	for i, p := range spec.ParentRefs {
-		if p.Kind == nil || *p.Kind != "Service" || p.Group == nil || *p.Group != "" && *p.Group != "core" {
-			return d.errorf("spec.parentRefs[%d]: the parent of a waypoint route must be a Service (group \"\" and "+
-				"kind Service)", i)
+		switch {
+		case p.Kind != "Service":
+			r.warnf(d, "skipped for %s %s because the demo only simulates routes for Services", cmp.Or(p.Kind, "Gateway"), p.Name)
+		case p.Group == nil || *p.Group != "" && *p.Group != "core":
+			r.warnf(d, `skipped for Service %s because spec.parentRefs[%d].group must be ""`, p.Name, i)
+		case cmp.Or(p.Namespace, d.Namespace) != d.Namespace:
+			r.warnf(d, "skipped for Service %s/%s because waypoints ignore routes from another namespace", p.Namespace, p.Name)
+		default:
+			if p.SectionName != "" {
+				r.skipField(d, fmt.Sprintf("spec.parentRefs[%d].sectionName", i))
+			}
+			route.Parents = append(route.Parents, Parent{d.Namespace, p.Name, p.Port})
 		}
-		if p.Namespace != "" && p.Namespace != out.Namespace {
-			return d.errorf("spec.parentRefs[%d].namespace: the demo does not support routes for a Service in "+
-				"another namespace", i)
-		}
-		out.Parents = append(out.Parents, Parent{out.Namespace, p.Name, p.Port})
 	}
-	if len(out.Parents) == 0 {
-		return d.errorf("spec.parentRefs: missing")
+	if len(route.Parents) == 0 {
+		return nil
 	}
-	for i, rule := range spec.Rules {
-		got, err := rule.compile(out.Namespace)
+	if len(spec.Hostnames) > 0 {
+		r.warnf(d, "spec.hostnames has no effect on a route for a Service")
+	}
+	for i := range spec.Rules {
+		rule, err := r.convertRouteRule(d, fmt.Sprintf("spec.rules[%d]", i), &spec.Rules[i])
 		if err != nil {
-			return d.errorf("spec.rules[%d].%w", i, err)
+			return err
 		}
-		out.Rules = append(out.Rules, got)
+		route.Rules = append(route.Rules, rule)
 	}
-	r.mesh.Routes = append(r.mesh.Routes, out)
+	r.mesh.Routes = append(r.mesh.Routes, route)
 	return nil
 }
 
-func (in *routeRule) compile(namespace string) (Rule, error) {
-	out := Rule{Name: in.Name, Matches: in.Matches, Filters: in.Filters}
+// convertRouteRule converts the HTTPRoute rule at path in d.
+func (r *reader) convertRouteRule(d *document, path string, in *routeRule) (Rule, error) {
+	out := Rule{Name: in.Name, Matches: in.Matches}
 	if len(out.Matches) == 0 {
 		out.Matches = []Match{{}}
 	}
 	for i := range out.Matches {
 		if err := out.Matches[i].check(); err != nil {
-			return out, fmt.Errorf("matches[%d].%w", i, err)
+			return out, d.Errorf(fmt.Sprintf("%s.matches[%d]", path, i), "%v", err)
 		}
 	}
-	for i := range out.Filters {
-		if err := out.Filters[i].check(); err != nil {
-			return out, fmt.Errorf("filters[%d].%w", i, err)
+	for i, f := range in.Filters {
+		at := fmt.Sprintf("%s.filters[%d]", path, i)
+		switch f.Type {
+		case "RequestMirror", "CORS":
+			r.skipField(d, at+" ("+f.Type+")")
+		case "ExternalAuth", "ExtensionRef":
+			return out, d.Errorf(at, cannotSkip)
+		default:
+			if err := f.check(); err != nil {
+				return out, d.Errorf(at, "%v", err)
+			}
+			out.Filters = append(out.Filters, f)
 		}
 	}
 	for i, b := range in.BackendRefs {
+		at := fmt.Sprintf("%s.backendRefs[%d]", path, i)
+		backend := Backend{Namespace: cmp.Or(b.Namespace, d.Namespace), Name: b.Name, Port: b.Port, Weight: 1}
 		switch {
 		case b.Group != "" && b.Group != "core" || b.Kind != "" && b.Kind != "Service":
-			return out, fmt.Errorf("backendRefs[%d].kind: %s is not supported; use Service", i, b.Kind)
-		case b.Namespace != "" && b.Namespace != namespace:
-			return out, fmt.Errorf("backendRefs[%d].namespace: a backend in another namespace requires a "+
-				"ReferenceGrant, which the demo does not support", i)
+			backend.Namespace = "" // matches no Service, so checkRoute warns about it
 		case b.Port == 0:
-			return out, fmt.Errorf("backendRefs[%d].port: missing", i)
+			return out, d.Errorf(at+".port", "missing")
 		}
-		weight := uint32(1)
+		if len(b.Filters) > 0 {
+			r.skipField(d, at+".filters")
+		}
 		if b.Weight != nil {
-			weight = *b.Weight
+			backend.Weight = *b.Weight
 		}
-		out.Backends = append(out.Backends, Backend{Namespace: namespace, Name: b.Name, Port: b.Port, Weight: weight})
+		out.Backends = append(out.Backends, backend)
 	}
-	// istiod uses backendRequest per try where there are retries, and as the whole timeout where there are none, as here.
-	if text := cmp.Or(in.Timeouts.BackendRequest, in.Timeouts.Request); text != "" {
-		d, err := time.ParseDuration(text)
+	if in.SessionPersistence != nil {
+		r.skipField(d, path+".sessionPersistence")
+	}
+	return out, convertTimeoutsAndRetries(d, path, in, &out)
+}
+
+// convertTimeoutsAndRetries sets the timeout and the retry policy of out as
+// istiod does.
+func convertTimeoutsAndRetries(d *document, path string, in *routeRule, out *Rule) error {
+	var failure error
+	parse := func(field, text string) time.Duration {
+		duration, err := time.ParseDuration(cmp.Or(text, "0"))
 		if err != nil {
-			return out, fmt.Errorf("timeouts: %w", err)
+			failure = d.Errorf(path+"."+field, "invalid duration %q; expected a value such as 500ms or 2s", text)
 		}
-		out.Timeout = d
+		return duration
 	}
-	return out, nil
+	out.Timeout = parse("timeouts.request", in.Timeouts.Request)
+	perTry := parse("timeouts.backendRequest", in.Timeouts.BackendRequest)
+	if in.Retry == nil {
+		// Without a retry policy, backendRequest replaces the route's timeout.
+		out.Timeout = cmp.Or(perTry, out.Timeout)
+		return failure
+	}
+	conditions := []string{"connect-failure", "refused-stream", "unavailable", "cancelled"}
+	for _, code := range in.Retry.Codes {
+		conditions = append(conditions, strconv.Itoa(code))
+	}
+	out.Retries = &networkingv1.HTTPRetry{Attempts: 2, RetryOn: strings.Join(conditions, ",")}
+	if in.Retry.Attempts != nil {
+		out.Retries.Attempts = *in.Retry.Attempts
+	}
+	if perTry > 0 {
+		out.Retries.PerTryTimeout = durationpb.New(perTry)
+	}
+	if backoff := parse("retry.backoff", in.Retry.Backoff); backoff > 0 {
+		out.Retries.Backoff = durationpb.New(backoff)
+	}
+	return failure
 }
 
 func (m *Match) check() error {
@@ -263,31 +228,6 @@ func (f *Filter) check() error {
 	}
 	if r := f.Redirect; r != nil && !slices.Contains([]int{0, 301, 302, 303, 307, 308}, r.StatusCode) {
 		return fmt.Errorf("requestRedirect.statusCode: %d is not supported; use 301, 302, 303, 307 or 308", r.StatusCode)
-	}
-	return nil
-}
-
-// checkRoute looks up what a route names. A backend that is not there is no error, here as in the cluster: it answers 500.
-func (r *reader) checkRoute(route *Route) error {
-	for i, p := range route.Parents {
-		s := r.mesh.Service(p.Namespace, p.Name)
-		if s == nil {
-			return route.doc.errorf("spec.parentRefs[%d]: Service %s/%s does not exist or does not use the waypoint", i, p.Namespace, p.Name)
-		}
-		if p.Port != 0 && s.Port(p.Port) == nil {
-			return route.doc.errorf("spec.parentRefs[%d].port: Service %s has no port %d", i, p.Name, p.Port)
-		}
-	}
-	for i, rule := range route.Rules {
-		for j, b := range rule.Backends {
-			for _, s := range r.mesh.Direct {
-				if s.Namespace == b.Namespace && s.Name == b.Name {
-					return route.doc.errorf("spec.rules[%d].backendRefs[%d]: the demo requires backend Service %s to "+
-						"use the waypoint; label it with %s: %s",
-						i, j, b.Name, useWaypoint, r.mesh.Waypoint.Name)
-				}
-			}
-		}
 	}
 	return nil
 }

@@ -1,8 +1,8 @@
 package manifests
 
 import (
+	"bytes"
 	"cmp"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -11,9 +11,6 @@ import (
 	"slices"
 	"strings"
 
-	"sigs.k8s.io/yaml"
-
-	"github.com/gowaypoint/gowaypoint/authz/istio"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
@@ -73,26 +70,10 @@ func IsManifest(name string) bool {
 	return (ext == ".yaml" || ext == ".yml" || ext == ".json") && !strings.HasPrefix(filepath.Base(name), ".")
 }
 
-// document is one object with its place, for errors.
+// A document is an object together with the file that defines it.
 type document struct {
-	head
+	*manifest.Resource
 	file *File
-	at   string // "policies.yaml, document 2 (AuthorizationPolicy default/allow-get)"
-}
-
-func (d *document) errorf(format string, args ...any) error {
-	return fmt.Errorf("%s: %w", d.at, fmt.Errorf(format, args...))
-}
-
-// spec decodes the spec strictly.
-func (d *document) spec(into any) error {
-	if len(d.Spec) == 0 {
-		return nil
-	}
-	if err := decodeStrict(d.Spec, into); err != nil {
-		return fmt.Errorf("%s: spec.%w", d.at, err)
-	}
-	return nil
 }
 
 // reader collects what the documents say before it is put together.
@@ -101,149 +82,137 @@ type reader struct {
 	namespaces map[string]map[string]string // labels
 	services   []loadedService
 	pods       []*Pod
-	gateways   []*document
 	policies   *manifest.Set
-	seen       map[string]string
+	warnings   warnings
 	madeUp     bool // the mesh is the demo's, with what a user has added
 }
 
 // Load reads the manifests. The error lists all that is wrong.
 func Load(files []File) (*Mesh, error) {
-	r := &reader{namespaces: map[string]map[string]string{}, seen: map[string]string{}}
-	var errs []error
-	for i := range files {
-		f := &files[i]
-		r.madeUp = r.madeUp || f.Demo
-		texts, _ := manifest.Split(f.Data)
-		for i, text := range texts {
-			if err := r.document(f, i+1, text); err != nil {
-				errs = append(errs, err)
+	r := &reader{namespaces: map[string]map[string]string{}}
+	documents, sources, errs := r.parseFiles(files)
+	// Other objects refer to the waypoint, so Gateways are read first.
+	for _, gateways := range []bool{true, false} {
+		for _, d := range documents {
+			if (d.Kind == "Gateway") == gateways {
+				errs = append(errs, r.readObject(d))
 			}
 		}
 	}
-	errs = append(errs, r.readPolicies(files)...)
-	if len(errs) == 0 {
-		errs = r.finish()
+	if err := errors.Join(errs...); err != nil {
+		return nil, err
 	}
-	if len(errs) > 0 {
-		return nil, errors.Join(errs...)
+	if err := r.readPolicies(sources); err != nil {
+		return nil, err
 	}
+	if err := r.finish(); err != nil {
+		return nil, err
+	}
+	r.mesh.Warnings = r.warnings.lines()
 	return &r.mesh, nil
 }
 
-func (r *reader) document(file *File, n int, text []byte) error {
-	d := &document{file: file, at: fmt.Sprintf("%s, document %d", file.Name, n)}
-	raw, err := yaml.YAMLToJSONStrict(text)
-	if err != nil {
-		return d.errorf("%w", err)
-	}
-	if string(raw) == "null" {
-		return nil // comments only
-	}
-	var kind struct {
-		APIVersion string            `json:"apiVersion"`
-		Kind       string            `json:"kind"`
-		Items      []json.RawMessage `json:"items"`
-		Metadata   struct {
-			Name string `json:"name"`
-		} `json:"metadata"`
-	}
-	if json.Unmarshal(raw, &kind) == nil { // else decodeStrict says what is wrong
-		switch {
-		case strings.HasSuffix(kind.Kind, "List") && kind.Items != nil: // of kubectl get
-			var errs []error
-			for _, item := range kind.Items {
-				errs = append(errs, r.document(file, n, item))
+// parseFiles returns the objects in files, and the files that contain any. As
+// with kubectl apply, a later definition of an object replaces an earlier one.
+func (r *reader) parseFiles(files []File) (documents []*document, sources []manifest.Source, errs []error) {
+	positions := map[string]int{}
+	for i := range files {
+		f := &files[i]
+		r.madeUp = r.madeUp || f.Demo
+		source := manifest.Source{Name: f.Name, Data: f.Data}
+		resources, err := manifest.ReadResources(source)
+		errs = append(errs, err)
+		if !slices.ContainsFunc(resources, func(r *manifest.Resource) bool { return r.Kind != "" }) {
+			if len(resources) > 0 {
+				r.warnings.add(f.Name, "skipped because it contains no Kubernetes object")
 			}
-			return errors.Join(errs...)
-		case kind.Kind != "" && kind.APIVersion != "" && !concerned(kind.Kind, kind.APIVersion):
-			r.mesh.LeftOut = append(r.mesh.LeftOut, fmt.Sprintf("%s %s: ignored because it does not affect the waypoint", kind.Kind, kind.Metadata.Name))
-			return nil
+			continue
+		}
+		sources = append(sources, source)
+		for _, resource := range resources {
+			d, key := &document{resource, f}, resource.Group()+" "+resource.String()
+			if at, ok := positions[key]; ok && d.Name != "" {
+				if old := documents[at]; !bytes.Equal(old.JSON(), d.JSON()) {
+					r.warnf(d, "the definition at %s replaces the one at %s", d.Place, old.Place)
+					r.mesh.Redefined = cmp.Or(r.mesh.Redefined, d.String())
+				}
+				documents[at] = d
+				continue
+			}
+			positions[key] = len(documents)
+			documents = append(documents, d)
 		}
 	}
-	if err := decodeStrict(raw, &d.head); err != nil {
-		return d.errorf("%w", err)
-	}
-	if d.Metadata.Name == "" {
-		return d.errorf("metadata.name: missing")
-	}
-	clusterScoped := d.Kind == "Namespace"
-	if d.Metadata.Namespace == "" && !clusterScoped {
-		d.Metadata.Namespace = "default"
-	}
-	key := strings.TrimPrefix(d.Metadata.Namespace+"/"+d.Metadata.Name, "/")
-	d.at += fmt.Sprintf(" (%s %s)", d.Kind, key)
-	if other, ok := r.seen[d.Kind+" "+key]; ok {
-		return d.errorf("duplicate definition; the first is in %s", other)
-	}
-	r.seen[d.Kind+" "+key] = d.at
-	return r.object(d)
+	return documents, sources, errs
 }
 
-// concerned tells whether an object may change what becomes of requests. Of the others, the manifests of a cluster have many.
-func concerned(kind, apiVersion string) bool {
-	if apiVersion == "v1" {
-		return slices.Contains([]string{"Namespace", "ServiceAccount", "Service", "Pod"}, kind)
+// objectReaders returns the function that reads each kind, by kind and API
+// group.
+func (r *reader) objectReaders() map[string]func(*document) error {
+	readElsewhere := func(*document) error { return nil } // see readPolicies
+	return map[string]func(*document) error{
+		"Namespace.": func(d *document) error {
+			r.namespaces[d.Name] = d.Labels
+			return nil
+		},
+		"ServiceAccount.": func(d *document) error {
+			r.mesh.Accounts = append(r.mesh.Accounts, Account{d.Namespace, d.Name})
+			return nil
+		},
+		"Service.":                                r.readService,
+		"Pod.":                                    r.readPods,
+		"Deployment.apps":                         r.readPods,
+		"StatefulSet.apps":                        r.readPods,
+		"DaemonSet.apps":                          r.readPods,
+		"ReplicaSet.apps":                         r.readPods,
+		"Gateway." + gatewayAPIGroup:              r.readGateway,
+		"HTTPRoute." + gatewayAPIGroup:            r.readHTTPRoute,
+		"VirtualService.networking.istio.io":      r.readVirtualService,
+		"DestinationRule.networking.istio.io":     r.readDestinationRule,
+		"EnvoyFilter.networking.istio.io":         r.readEnvoyFilter,
+		"WasmPlugin.extensions.istio.io":          r.readWasmPlugin,
+		"TrafficExtension.extensions.istio.io":    r.readTrafficExtension,
+		"AuthorizationPolicy.security.istio.io":   readElsewhere,
+		"RequestAuthentication.security.istio.io": readElsewhere,
 	}
-	group, _, _ := strings.Cut(apiVersion, "/")
-	return group == "apps" || strings.HasSuffix(group, "istio.io") || group == "gateway.networking.k8s.io"
 }
 
-// leaveOut notes that an object, or a part of it, is not in the mesh of the demo.
-func (r *reader) leaveOut(d *document, why string) {
-	r.mesh.LeftOut = append(r.mesh.LeftOut, fmt.Sprintf("%s %s/%s: %s", d.Kind, d.Metadata.Namespace, d.Metadata.Name, why))
-}
-
-func (r *reader) object(d *document) error {
-	group, _, ok := strings.Cut(d.APIVersion, "/")
-	if !ok {
-		group = ""
-	}
-	switch d.Kind + "." + group {
-	case "Namespace.":
-		r.namespaces[d.Metadata.Name] = d.Metadata.Labels
-		return d.spec(&namespaceSpec{})
-	case "ServiceAccount.":
-		r.mesh.Accounts = append(r.mesh.Accounts, Account{d.Metadata.Namespace, d.Metadata.Name})
+func (r *reader) readObject(d *document) error {
+	read := r.objectReaders()[d.Kind+"."+d.Group()]
+	switch {
+	case d.Kind == "":
+		return d.Errorf("", "not a Kubernetes object")
+	case read == nil && d.Kind != "PeerAuthentication" && d.Group() == "security.istio.io",
+		read == nil && d.Kind != "AuthorizationPolicy" && manifest.Nearest(d.Kind, []string{"AuthorizationPolicy"}) != "":
+		return d.Errorf("kind", "unknown kind; expected AuthorizationPolicy, RequestAuthentication or PeerAuthentication")
+	case read == nil && d.Kind == "Gateway":
+		r.warnf(d, "skipped because the demo does not simulate ingress or egress gateways")
 		return nil
-	case "Service.":
-		return r.service(d)
-	case "Pod.":
-		return r.pod(d)
-	case "Deployment.apps", "StatefulSet.apps", "DaemonSet.apps", "ReplicaSet.apps":
-		return r.deployment(d)
-	case "Gateway.gateway.networking.k8s.io":
-		r.gateways = append(r.gateways, d)
+	case read == nil:
+		r.warnf(d, "skipped because the demo does not simulate this kind")
 		return nil
-	case "HTTPRoute.gateway.networking.k8s.io":
-		return r.httpRoute(d)
-	case "VirtualService.networking.istio.io":
-		return r.virtualService(d)
-	case "DestinationRule.networking.istio.io":
-		return r.destinationRule(d)
-	case "WasmPlugin.extensions.istio.io":
-		return r.plugin(d)
-	case "AuthorizationPolicy.security.istio.io", "RequestAuthentication.security.istio.io":
-		return nil // readPolicies
 	}
-	return d.errorf("kind %s of apiVersion %s is not supported by the demo; supported kinds are Namespace, "+
-		"ServiceAccount, Service, Pod, Deployment, StatefulSet, DaemonSet, Gateway, HTTPRoute, VirtualService, "+
-		"DestinationRule, AuthorizationPolicy, RequestAuthentication and WasmPlugin", d.Kind, d.APIVersion)
+	var extra []string
+	if d.Kind == "ServiceAccount" {
+		extra = []string{"automountServiceAccountToken", "secrets", "imagePullSecrets"}
+	}
+	if err := d.DecodeMetadata(extra...); err != nil {
+		return err
+	}
+	return read(d)
 }
 
 // finish puts the parts together that refer to each other.
-func (r *reader) finish() []error {
-	var errs []error
-	note := func(err error) {
-		if err != nil {
-			errs = append(errs, err)
-		}
+func (r *reader) finish() error {
+	if r.mesh.Waypoint.Name == "" {
+		return errNoWaypoint
 	}
-	note(r.gateway())
-	note(r.placeServices())
+	if err := r.placeServices(); err != nil {
+		return err
+	}
 	r.placePods()
 	for _, route := range r.mesh.Routes {
-		note(r.checkRoute(route))
+		r.checkRoute(route)
 	}
 	for _, p := range r.mesh.Pods {
 		r.mesh.Accounts = append(r.mesh.Accounts, p.Account)
@@ -253,65 +222,8 @@ func (r *reader) finish() []error {
 	})
 	r.mesh.Accounts = slices.Compact(r.mesh.Accounts)
 	r.addClients()
-	if len(errs) == 0 {
-		errs = r.checkPolicies()
+	if err := errors.Join(r.checkPolicies()...); err != nil {
+		return err
 	}
-	return errs
-}
-
-// gateway checks that there is one waypoint.
-func (r *reader) gateway() error {
-	if len(r.gateways) == 0 {
-		return errors.New("the demo requires a Gateway with gatewayClassName istio-waypoint")
-	}
-	for i, d := range r.gateways {
-		var s gatewaySpec
-		if err := d.spec(&s); err != nil {
-			return err
-		}
-		if s.GatewayClassName != "istio-waypoint" {
-			return d.errorf("spec.gatewayClassName: %q is not supported by the demo; use istio-waypoint", s.GatewayClassName)
-		}
-		if i > 0 {
-			return d.errorf("the demo supports only one waypoint, and %s/%s is already defined", r.mesh.Waypoint.Namespace, r.mesh.Waypoint.Name)
-		}
-		if l := s.Listeners; len(l) != 1 || l[0].Port != 15008 || l[0].Protocol != "HBONE" {
-			return d.errorf("spec.listeners: a waypoint must have exactly one listener, with port 15008 and protocol " +
-				"HBONE")
-		}
-		if f := d.Metadata.Labels["istio.io/waypoint-for"]; f != "" && f != "service" {
-			return d.errorf("metadata.labels[istio.io/waypoint-for]: %q is not supported by the demo; use service", f)
-		}
-		r.mesh.Waypoint = Waypoint{d.Metadata.Namespace, d.Metadata.Name}
-	}
-	return nil
-}
-
-// checkPolicies refuses policies that the demo cannot enforce anywhere: it has no ztunnel that looks at selectors.
-func (r *reader) checkPolicies() []error {
-	w := r.mesh.Waypoint
-	t := istio.Target{Gateway: istio.Object{Namespace: w.Namespace, Name: w.Name}}
-	for _, s := range r.mesh.Services {
-		t.Objects = append(t.Objects, istio.Object{Kind: "Service", Namespace: s.Namespace, Name: s.Name})
-	}
-	var errs []error
-	for _, p := range r.mesh.Policies {
-		at := r.seen["AuthorizationPolicy "+p.Namespace+"/"+p.Name]
-		rules, err := istio.Compile([]istio.Policy{p}, t)
-		if err != nil {
-			errs = append(errs, r.policies.Locate(err))
-			continue
-		}
-		for _, s := range rules.Skipped {
-			why := s.Why
-			if why == "targets other resources" {
-				why = "does not target the waypoint or a Service that uses it"
-			}
-			errs = append(errs, fmt.Errorf("%s: %s", at, why))
-		}
-		for _, n := range rules.Notes {
-			errs = append(errs, fmt.Errorf("%s: %s", at, n.Text))
-		}
-	}
-	return errs
+	return r.compileZtunnelPolicies()
 }

@@ -3,13 +3,19 @@ package manifests
 import (
 	"fmt"
 	"net/netip"
+	"regexp"
 	"slices"
 
+	"github.com/gowaypoint/gowaypoint/authz"
 	"github.com/gowaypoint/gowaypoint/authz/istio"
 )
 
 // TrustDomain of the demo's mesh, Istio's default.
 const TrustDomain = "cluster.local"
+
+// WaypointIP is the address of the waypoint's pod. It is outside the range of
+// the other pods.
+var WaypointIP = netip.MustParseAddr("10.245.0.1")
 
 // Mesh is what the manifests say. It is not changed after Load.
 type Mesh struct {
@@ -22,12 +28,15 @@ type Mesh struct {
 	Accounts []Account // all that are mentioned, sorted
 	Policies []istio.Policy
 	// Authentications are the RequestAuthentications. Their issuers have no keys here: the demo signs tokens itself.
-	Authentications []istio.RequestAuthentication
-	Routes          []*Route
-	Subsets         []Subset
-	Plugins         []Plugin
-	// LeftOut are objects that the demo has no use for, each with the reason.
-	LeftOut []string
+	Authentications  []istio.RequestAuthentication
+	Routes           []*Route
+	DestinationRules []DestinationRule
+	Plugins          []Plugin
+	// Warnings has one line for each object that the demo skips in whole or in
+	// part, or that is unlikely to work as intended.
+	Warnings []string
+	// Redefined is the first object that has two different definitions, if any.
+	Redefined string
 }
 
 // Waypoint is the Gateway.
@@ -42,6 +51,11 @@ type Account struct{ Namespace, Name string }
 func (a Account) Principal() string {
 	return "spiffe://" + TrustDomain + "/ns/" + a.Namespace + "/sa/" + a.Name
 }
+
+var accountPattern = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?/[a-z0-9]([-.a-z0-9]{0,251}[a-z0-9])?$`)
+
+// IsValid reports whether Kubernetes accepts the account's namespace and name.
+func (a Account) IsValid() bool { return accountPattern.MatchString(a.String()) }
 
 func (a Account) String() string { return a.Namespace + "/" + a.Name }
 
@@ -63,16 +77,18 @@ type Port struct {
 	Name     string
 	Number   uint16
 	Protocol Protocol
-	target   intOrString
+
+	targetNumber uint16
+	targetName   string
 }
 
 // Target is the port of a pod that a service port leads to, 0 when the pod has none of that name.
 func (p *Port) Target(pod *Pod) uint16 {
 	switch {
-	case p.target.text != "":
-		return pod.Ports[p.target.text]
-	case p.target.number != 0:
-		return p.target.number
+	case p.targetName != "":
+		return pod.Ports[p.targetName]
+	case p.targetNumber != 0:
+		return p.targetNumber
 	}
 	return p.Number
 }
@@ -100,6 +116,8 @@ type Pod struct {
 	Ports           map[string]uint16 // container ports that have a name
 	Listens         []uint16          // container ports; none: not declared
 	HBONE           bool              // false: label istio.io/dataplane-mode: none
+
+	ztunnelRules authz.Chain
 }
 
 // Canonical returns the canonical service and revision, as Istio reads them off labels.
@@ -128,9 +146,9 @@ func (m *Mesh) Endpoints(s *Service) []*Pod {
 	return out
 }
 
-// Of are the subset's pods among those of its Service.
-func (s *Subset) Of(pods []*Pod) []*Pod {
-	return slices.DeleteFunc(slices.Clone(pods), func(p *Pod) bool { return !selects(s.Labels, p.Labels) })
+// SelectPods returns the pods that have all the given labels.
+func SelectPods(pods []*Pod, labels map[string]string) []*Pod {
+	return slices.DeleteFunc(slices.Clone(pods), func(p *Pod) bool { return !selects(labels, p.Labels) })
 }
 
 func selects(selector, labels map[string]string) bool {
@@ -146,6 +164,17 @@ func selects(selector, labels map[string]string) bool {
 func (m *Mesh) Service(namespace, name string) *Service {
 	for _, s := range m.Services {
 		if s.Namespace == namespace && s.Name == name {
+			return s
+		}
+	}
+	return nil
+}
+
+// RouteBackend returns the Service that a route names as a backend, or nil if it
+// does not exist. A backend does not need to use the waypoint.
+func (m *Mesh) RouteBackend(b Backend) *Service {
+	for _, s := range slices.Concat(m.Services, m.Direct) {
+		if s.Namespace == b.Namespace && s.Name == b.Name {
 			return s
 		}
 	}

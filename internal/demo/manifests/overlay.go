@@ -1,184 +1,314 @@
 package manifests
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
-
-	"sigs.k8s.io/yaml"
 
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// loose is an object of which only names are read.
-type loose struct {
-	Kind     string `json:"kind"`
-	Metadata struct {
-		Name, Namespace string
-	} `json:"metadata"`
-	Spec json.RawMessage `json:"spec"`
-}
-
-type ref struct {
+// objectRef names a Service or Gateway that the manifests refer to.
+type objectRef struct {
 	Kind, Name, Namespace string
 	Port                  uint16
 }
 
-// Complete lays manifests that are no whole mesh over others that are one: each of their objects takes the place of one with the same kind and name, and
-// policies take the place of all others. What they name and nobody defines is made up, so that a policy or a route can be tried alone; made says what.
-// Manifests with a Gateway and a Service are a whole mesh, and stay as they are.
-func Complete(own, defaults []File) (all []File, made []string) {
-	o := &overlay{defined: map[string]bool{}}
-	for _, f := range own {
-		o.read(f)
+// objectOutline has the fields that the overlay reads from any object. Decoding
+// errors are ignored, because [Load] reports them.
+type objectOutline struct {
+	Metadata struct{ Labels map[string]string }
+	Spec     struct {
+		GatewayClassName string
+		Host             string
+		Hosts, Gateways  []string
+		Subsets          []struct{ Labels map[string]string }
+		Selector         struct{ MatchLabels map[string]string }
+		ParentRefs       []objectRef
+		Template         struct {
+			Metadata struct{ Labels map[string]string }
+		}
 	}
-	if o.defined["Gateway"] && o.defined["Service"] {
+}
+
+// labeledPod is the namespace and the labels of a pod, or of a pod selector.
+type labeledPod struct {
+	namespace string
+	labels    map[string]string
+}
+
+// An overlay records which objects the user's manifests define and refer to.
+type overlay struct {
+	defined       map[string]bool // by kind, and by [manifest.Resource.String]
+	hasWaypoint   bool
+	gateways      []objectRef
+	services      []objectRef
+	externalHosts map[string]bool                // by Service key; defined by a ServiceEntry
+	subsets       map[string][]map[string]string // labels by Service key
+	accounts      []Account
+	pods          []labeledPod
+	selectors     []labeledPod // of policies
+	generated     []string
+}
+
+// Complete adds defaults to own, so that a single policy or route can be tried
+// by itself. An object in own replaces the default with the same kind and name,
+// and any policy replaces all default policies. Complete also generates the
+// Services, pods and service accounts that own refers to but does not define,
+// and returns their descriptions.
+//
+// If own has a waypoint and a Service, it is a whole mesh and is returned as is.
+func Complete(own, defaults []File) (all []File, generated []string) {
+	o := &overlay{defined: map[string]bool{}, externalHosts: map[string]bool{}, subsets: map[string][]map[string]string{}}
+	for _, r := range readValidResources(own) {
+		o.define(r)
+		o.collectReferences(r)
+	}
+	if o.hasWaypoint && o.defined["Service"] {
 		return own, nil
 	}
-	rest := File{Name: "defaults", Demo: true}
-	for _, f := range defaults {
-		texts, _ := manifest.Split(f.Data)
-		for _, text := range texts {
-			var d loose
-			if yaml.Unmarshal(text, &d) != nil || d.Kind == "" || o.defined[key(d.Kind, d.Metadata.Namespace, d.Metadata.Name)] ||
-				(d.Kind == "AuthorizationPolicy" || d.Kind == "Gateway") && o.defined[d.Kind] {
-				continue
-			}
-			if g := o.gateway; d.Kind == "Gateway" && g.Name != "" {
-				text = []byte(strings.Replace(string(text), "name: "+d.Metadata.Name, "name: "+g.Name+"\n  namespace: "+g.Namespace, 1))
-			}
-			o.defined[key(d.Kind, d.Metadata.Namespace, d.Metadata.Name)] = true
-			rest.Data = append(append(rest.Data, "\n---\n"...), text...)
+	hasPolicy := o.defined["AuthorizationPolicy"]
+	var text strings.Builder
+	for _, r := range readValidResources(defaults) {
+		switch {
+		case r.Kind == "Gateway" && !o.hasWaypoint:
+			w := o.chooseWaypointName(Waypoint{r.Namespace, r.Name})
+			fmt.Fprintf(&text, waypointTemplate, w.Name, w.Namespace)
+		case r.Kind == "Gateway", r.Kind == "AuthorizationPolicy" && hasPolicy, o.defined[r.String()]:
+		default:
+			o.define(r)
+			fmt.Fprintf(&text, "\n--- %s\n", r.JSON())
 		}
 	}
-	return append(slices.Clone(own), rest, File{Name: "generated manifests", Data: o.makeUp()}), o.made
+	return append(slices.Clone(own),
+		File{Name: "defaults", Demo: true, Data: []byte(text.String())},
+		File{Name: "generated manifests", Data: o.generateMissing()},
+	), o.generated
 }
 
-type overlay struct {
-	defined  map[string]bool // kinds, and kinds with names
-	reading  string          // the kind of the object that is read
-	gateway  ref             // the one that policies name
-	services []ref           // that somebody names
-	accounts []Account
-	made     []string
-}
-
-func namespaced(ns string) string {
-	if ns == "" {
-		return "default"
+func readValidResources(files []File) []*manifest.Resource {
+	var all []*manifest.Resource
+	for _, f := range files {
+		resources, _ := manifest.ReadResources(manifest.Source{Name: f.Name, Data: f.Data}) // Load reports errors
+		all = append(all, resources...)
 	}
-	return ns
+	return all
 }
 
-func key(kind, namespace, name string) string {
-	if kind == "Namespace" {
-		return kind + " " + name
+func outlineOf(r *manifest.Resource) *objectOutline {
+	var outline objectOutline
+	_ = json.Unmarshal(r.JSON(), &outline)
+	return &outline
+}
+
+func serviceKey(namespace, name string) string { return "Service " + namespace + "/" + name }
+
+// define records that r exists.
+func (o *overlay) define(r *manifest.Resource) {
+	if r.Kind == "Gateway" && r.Group() != gatewayAPIGroup {
+		return // Istio's own Gateway kind is always an ingress or egress gateway
 	}
-	return kind + " " + namespaced(namespace) + "/" + name
-}
-
-// read notes what a file defines and names. What is wrong with it, Load will say.
-func (o *overlay) read(f File) {
-	texts, _ := manifest.Split(f.Data)
-	for _, text := range texts {
-		var d loose
-		if yaml.Unmarshal(text, &d) != nil || d.Kind == "" {
-			continue
-		}
-		ns := namespaced(d.Metadata.Namespace)
-		o.defined[d.Kind], o.defined[key(d.Kind, ns, d.Metadata.Name)] = true, true
-		o.reading = d.Kind
-		var v any
-		if json.Unmarshal(d.Spec, &v) == nil {
-			o.names(v, "", ns)
+	o.defined[r.Kind], o.defined[r.String()] = true, true
+	outline := outlineOf(r)
+	switch spec := &outline.Spec; {
+	case r.Kind == "Gateway":
+		o.hasWaypoint = o.hasWaypoint || handlesServices(spec.GatewayClassName, outline.Metadata.Labels)
+	case r.Kind == "Pod":
+		o.pods = append(o.pods, labeledPod{r.Namespace, outline.Metadata.Labels})
+	case r.Group() == "apps":
+		o.pods = append(o.pods, labeledPod{r.Namespace, spec.Template.Metadata.Labels})
+	case r.Kind == "ServiceEntry":
+		for _, host := range spec.Hosts {
+			namespace, name, _ := parseServiceHost(host, r.Namespace)
+			o.externalHosts[serviceKey(namespace, name)] = true
 		}
 	}
 }
 
-// names finds the objects that a spec names.
-func (o *overlay) names(v any, field, namespace string) {
-	switch v := v.(type) {
-	case []any:
-		for _, x := range v {
-			o.names(x, field, namespace)
-		}
-	case map[string]any:
-		if field == "targetRefs" || field == "parentRefs" || field == "backendRefs" {
-			o.named(v, namespace)
+// collectReferences records the objects that r refers to, unless the demo skips r.
+func (o *overlay) collectReferences(r *manifest.Resource) {
+	spec := &outlineOf(r).Spec
+	switch r.Kind {
+	case "VirtualService":
+		if !appliesToMesh(spec.Gateways) {
 			return
 		}
-		for name, x := range v {
-			o.names(x, name, namespace)
+		for _, host := range spec.Hosts {
+			o.addHost(host, r.Namespace, 0)
 		}
-	case string:
-		if field == "hosts" && o.reading == "VirtualService" || field == "host" {
-			ns, name := serviceOf(v, namespace)
-			o.services = append(o.services, ref{Name: name, Namespace: ns})
+	case "HTTPRoute":
+		if !slices.ContainsFunc(spec.ParentRefs, func(p objectRef) bool { return p.Kind == "Service" }) {
+			return
 		}
-		account := strings.Split(v, "/")
-		switch {
-		case strings.Contains(v, "*"):
-		case field == "principals" && len(account) == 5 && account[1] == "ns" && account[3] == "sa":
-			o.accounts = append(o.accounts, Account{account[2], account[4]})
-		case field == "namespaces":
-			o.accounts = append(o.accounts, Account{v, "default"})
+	case "DestinationRule":
+		namespace, name, _ := parseServiceHost(spec.Host, r.Namespace)
+		for _, s := range spec.Subsets {
+			o.subsets[serviceKey(namespace, name)] = append(o.subsets[serviceKey(namespace, name)], s.Labels)
 		}
-	}
-}
-
-func (o *overlay) named(v map[string]any, namespace string) {
-	b, err := json.Marshal(v)
-	r := ref{Namespace: namespace}
-	if err != nil || json.Unmarshal(b, &r) != nil || r.Name == "" {
+	case "AuthorizationPolicy":
+		if len(spec.Selector.MatchLabels) > 0 {
+			o.selectors = append(o.selectors, labeledPod{r.Namespace, spec.Selector.MatchLabels})
+		}
+	case "RequestAuthentication", "WasmPlugin", "TrafficExtension":
+	default:
 		return
 	}
-	switch r.Kind {
-	case "Gateway":
-		o.gateway = ref{Name: r.Name, Namespace: r.Namespace}
-	case "Service", "": // a backend without a kind is a Service
-		o.services = append(o.services, r)
+	var object struct{ Spec any }
+	_ = json.Unmarshal(r.JSON(), &object)
+	o.walk(object.Spec, "", r.Namespace)
+}
+
+func (o *overlay) addHost(host, defaultNamespace string, port uint16) {
+	if namespace, name, ok := parseServiceHost(host, defaultNamespace); ok {
+		o.services = append(o.services, objectRef{Name: name, Namespace: namespace, Port: port})
 	}
 }
 
-// makeUp writes a Service with a pod for each that is named and not there, and the accounts that may call.
-func (o *overlay) makeUp() []byte {
-	var out strings.Builder
-	for _, s := range o.services {
-		if o.defined[key("Service", s.Namespace, s.Name)] {
-			continue
+// walk records the references in value, which is the content of field.
+func (o *overlay) walk(value any, field, namespace string) {
+	switch value := value.(type) {
+	case []any:
+		for _, item := range value {
+			o.walk(item, field, namespace)
 		}
-		o.defined[key("Service", s.Namespace, s.Name)] = true
-		port := s.Port
-		for _, other := range o.services { // a policy does not name the port that a route does
-			if port == 0 && other.Name == s.Name && other.Namespace == s.Namespace {
-				port = other.Port
+	case map[string]any:
+		switch field {
+		case "targetRef", "targetRefs", "parentRefs", "backendRefs":
+			o.addReference(value, field, namespace)
+		case "destination":
+			host, _ := value["host"].(string)
+			port, _ := value["port"].(map[string]any)
+			number, _ := port["number"].(float64)
+			o.addHost(host, namespace, uint16(number))
+		case "pluginConfig", "headers":
+			// These have arbitrary keys.
+		default:
+			for _, name := range slices.Sorted(maps.Keys(value)) {
+				o.walk(value[name], name, namespace)
 			}
 		}
-		if port == 0 {
-			port = 80
+	case string:
+		parts := strings.Split(value, "/")
+		switch {
+		case field == "host":
+			o.addHost(value, namespace, 0)
+		case field == "principals" && len(parts) == 5 && parts[1] == "ns" && parts[3] == "sa":
+			o.accounts = append(o.accounts, Account{parts[2], parts[4]})
+		case field == "namespaces":
+			o.accounts = append(o.accounts, Account{value, "default"})
 		}
-		o.made = append(o.made, fmt.Sprintf("Service %s/%s, port %d", s.Namespace, s.Name, port))
-		fmt.Fprintf(&out, `
+	}
+}
+
+func (o *overlay) addReference(value map[string]any, field, namespace string) {
+	text, err := json.Marshal(value)
+	ref := objectRef{Namespace: namespace}
+	if err != nil || json.Unmarshal(text, &ref) != nil || ref.Name == "" {
+		return
+	}
+	switch {
+	case ref.Kind == "Gateway" && field != "parentRefs":
+		o.gateways = append(o.gateways, ref)
+	case ref.Kind == "Service", ref.Kind == "" && field == "backendRefs":
+		o.services = append(o.services, ref)
+	}
+}
+
+// chooseWaypointName returns the first Gateway that is targeted but not defined,
+// or else fallback.
+func (o *overlay) chooseWaypointName(fallback Waypoint) Waypoint {
+	for _, g := range o.gateways {
+		if !o.defined["Gateway "+g.Namespace+"/"+g.Name] {
+			return Waypoint{g.Namespace, g.Name}
+		}
+	}
+	if o.defined["Gateway "+fallback.Namespace+"/"+fallback.Name] {
+		fallback.Name = "demo-" + fallback.Name
+	}
+	return fallback
+}
+
+const (
+	waypointTemplate = `
+---
+apiVersion: gateway.networking.k8s.io/v1
+kind: Gateway
+metadata: {name: %q, namespace: %q}
+spec: {gatewayClassName: istio-waypoint, listeners: [{name: mesh, port: 15008, protocol: HBONE}]}
+`
+	serviceTemplate = `
 ---
 apiVersion: v1
 kind: Service
-metadata: {name: %[1]q, namespace: %[2]q}
+metadata: {name: %q, namespace: %q}
 spec: {selector: {app: %[1]q}, ports: [{name: http, port: %[3]d}]}
+`
+	podTemplate = `
 ---
 apiVersion: v1
 kind: Pod
-metadata: {name: %[1]q, namespace: %[2]q, labels: {app: %[1]q}}
-spec: {serviceAccountName: %[1]q, containers: [{name: app}]}
-`, s.Name, s.Namespace, port)
+metadata: {name: %q, namespace: %q, labels: %s}
+spec: {serviceAccountName: %q, containers: [{name: app}]}
+`
+	accountTemplate = `
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: %q, namespace: %q}
+`
+)
+
+// generateMissing returns the manifests of the Services and service accounts
+// that are referred to but not defined.
+func (o *overlay) generateMissing() []byte {
+	selectorLabels := map[string]map[string]string{}
+	for _, s := range o.selectors {
+		name := firstLabel(s.labels, "", "app", "app.kubernetes.io/name")
+		if name != "" && !slices.ContainsFunc(o.pods, func(p labeledPod) bool { return p.namespace == s.namespace && selects(s.labels, p.labels) }) {
+			o.services = append(o.services, objectRef{Name: name, Namespace: s.namespace})
+			selectorLabels[serviceKey(s.namespace, name)] = s.labels
+		}
 	}
-	for _, a := range o.accounts {
-		if o.defined[key("ServiceAccount", a.Namespace, a.Name)] {
+	// A policy does not name the Service's port, but a route may.
+	ports := map[string]uint16{}
+	for _, s := range o.services {
+		ports[serviceKey(s.Namespace, s.Name)] = cmp.Or(ports[serviceKey(s.Namespace, s.Name)], s.Port)
+	}
+
+	var out strings.Builder
+	for _, s := range o.services {
+		key := serviceKey(s.Namespace, s.Name)
+		if o.defined[key] || o.externalHosts[key] {
 			continue
 		}
-		o.defined[key("ServiceAccount", a.Namespace, a.Name)] = true
-		o.made = append(o.made, "ServiceAccount "+a.String())
-		fmt.Fprintf(&out, "\n---\napiVersion: v1\nkind: ServiceAccount\nmetadata: {name: %q, namespace: %q}\n", a.Name, a.Namespace)
+		o.defined[key] = true
+		port := cmp.Or(ports[key], 80)
+		o.generated = append(o.generated, fmt.Sprintf("%s, port %d", key, port))
+		fmt.Fprintf(&out, serviceTemplate, s.Name, s.Namespace, port)
+		subsets := o.subsets[key]
+		if len(subsets) == 0 {
+			subsets = []map[string]string{nil}
+		}
+		for i, subset := range subsets {
+			name, labels := s.Name, map[string]string{"app": s.Name}
+			if subset != nil {
+				name += "-" + cmp.Or(subset["version"], fmt.Sprint(i))
+			}
+			maps.Copy(labels, selectorLabels[key])
+			maps.Copy(labels, subset)
+			text, _ := json.Marshal(labels) // a map of strings always encodes
+			fmt.Fprintf(&out, podTemplate, name, s.Namespace, text, s.Name)
+		}
+	}
+	for _, a := range o.accounts {
+		if key := "ServiceAccount " + a.String(); a.IsValid() && !o.defined[key] {
+			o.defined[key] = true
+			o.generated = append(o.generated, key)
+			fmt.Fprintf(&out, accountTemplate, a.Name, a.Namespace)
+		}
 	}
 	return []byte(out.String())
 }

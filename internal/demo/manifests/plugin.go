@@ -1,67 +1,171 @@
 package manifests
 
 import (
-	"encoding/json"
+	"cmp"
 	"slices"
 	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
-// Plugin is a WasmPlugin. Its URL is that of a module, or names a filter that the program has compiled in.
+// A Plugin is a WasmPlugin or a TrafficExtension.
 type Plugin struct {
 	Namespace, Name string
-	URL             string
-	Phase           string // AUTHN, AUTHZ, STATS, or none
-	Priority        int32
-	Config          string // JSON
-	FailOpen        bool
-	Services        []string // in its namespace; none: all that use the waypoint
+	// URL locates a Wasm module or names a compiled-in Go filter. It is empty for
+	// a Lua script.
+	URL      string
+	Lua      string // source code
+	Phase    string // AUTHN, AUTHZ, STATS or empty
+	Priority int32
+	Config   string // JSON
+	FailOpen bool
+	// Services are the targets in the plugin's namespace. If it is empty, the
+	// plugin applies to every Service that uses the waypoint.
+	Services []string
 }
 
-// Of tells whether the plugin is for a service.
-func (p *Plugin) Of(s *Service) bool {
+// AppliesTo reports whether the plugin runs for requests to s.
+func (p *Plugin) AppliesTo(s *Service) bool {
 	return len(p.Services) == 0 || p.Namespace == s.Namespace && slices.Contains(p.Services, s.Name)
 }
 
-type pluginSpec struct {
-	TargetRefs   []targetRef     `json:"targetRefs"`
-	URL          string          `json:"url"`
-	PluginName   string          `json:"pluginName"`
-	PluginConfig json.RawMessage `json:"pluginConfig"`
-	Phase        string          `json:"phase"`
-	Priority     int32           `json:"priority"`
-	FailStrategy string          `json:"failStrategy"`
-	Type         string          `json:"type"`
-}
-
 type targetRef struct {
-	Kind  string `json:"kind"`
-	Group string `json:"group"`
-	Name  string `json:"name"`
+	Kind string `json:"kind"`
+	Name string `json:"name"`
+
+	_ struct{} `others:"group namespace"`
 }
 
-func (r *reader) plugin(d *document) error {
-	var s pluginSpec
-	if err := d.spec(&s); err != nil {
+// Attachment holds the fields that select where an extension runs. It is
+// exported because the decoder sets it as an embedded struct.
+type Attachment struct {
+	TargetRef  *targetRef       `json:"targetRef"`
+	TargetRefs []targetRef      `json:"targetRefs"`
+	Selector   manifest.RawJSON `json:"selector"`
+	Match      manifest.RawJSON `json:"match"`
+	Phase      string           `json:"phase"`
+	Priority   int32            `json:"priority"`
+}
+
+// WasmModule holds the fields that configure a Wasm module. It is exported for
+// the same reason as [Attachment].
+type WasmModule struct {
+	URL          string           `json:"url"`
+	PluginConfig manifest.RawJSON `json:"pluginConfig"`
+	FailStrategy string           `json:"failStrategy"`
+	Type         string           `json:"type"`
+	VMConfig     manifest.RawJSON `json:"vmConfig"`
+	SHA256       string           `json:"sha256"`
+
+	_ struct{} `others:"pluginName imagePullPolicy imagePullSecret verificationKey"`
+}
+
+const cannotSkip = "the demo does not simulate this, and skipping it could change which requests are allowed"
+
+func (r *reader) readWasmPlugin(d *document) error {
+	var spec struct {
+		Attachment
+		WasmModule
+	}
+	if err := d.DecodeSpec(&spec); err != nil {
+		return err
+	}
+	return r.addPlugin(d, &spec.Attachment, &spec.WasmModule, "spec", "")
+}
+
+func (r *reader) readTrafficExtension(d *document) error {
+	var spec struct {
+		Attachment
+		Wasm *WasmModule `json:"wasm"`
+		Lua  *struct {
+			InlineCode string `json:"inlineCode"`
+		} `json:"lua"`
+	}
+	if err := d.DecodeSpec(&spec); err != nil {
 		return err
 	}
 	switch {
-	case !strings.Contains(s.URL, "://"):
-		return d.errorf("spec.url: %q must start with oci://, https://, http:// or file://", s.URL)
-	case !slices.Contains([]string{"", "UNSPECIFIED_PHASE", "AUTHN", "AUTHZ", "STATS"}, s.Phase):
-		return d.errorf("spec.phase: invalid value %q; must be AUTHN, AUTHZ or STATS", s.Phase)
-	case s.Type != "" && s.Type != "HTTP":
-		return d.errorf("spec.type: %q is not supported by the demo; use HTTP", s.Type)
+	case (spec.Wasm == nil) == (spec.Lua == nil):
+		return d.Errorf("spec", "exactly one of wasm and lua must be set")
+	case spec.Wasm != nil:
+		return r.addPlugin(d, &spec.Attachment, spec.Wasm, "spec.wasm", "")
 	}
-	p := Plugin{Namespace: d.Metadata.Namespace, Name: d.Metadata.Name, URL: s.URL, Phase: s.Phase, Priority: s.Priority, Config: string(s.PluginConfig), FailOpen: s.FailStrategy == "FAIL_OPEN"}
-	for _, t := range s.TargetRefs {
-		switch t.Kind {
-		case "Service":
+	return r.addPlugin(d, &spec.Attachment, nil, "", spec.Lua.InlineCode)
+}
+
+// addPlugin adds the Wasm module at wasmPath in d, or a Lua script if wasm is
+// nil.
+func (r *reader) addPlugin(d *document, a *Attachment, wasm *WasmModule, wasmPath, lua string) error {
+	if a.Selector != nil {
+		r.warnf(d, "skipped because waypoints ignore a selector; use targetRefs")
+		return nil
+	}
+	p := Plugin{Namespace: d.Namespace, Name: d.Name, Lua: lua, Phase: a.Phase, Priority: a.Priority}
+	targets := a.TargetRefs
+	if len(targets) == 0 && a.TargetRef != nil {
+		targets = []targetRef{*a.TargetRef}
+	}
+	wholeWaypoint := len(targets) == 0
+	for _, t := range targets {
+		switch {
+		case t.Kind == "Service":
 			p.Services = append(p.Services, t.Name)
-		case "Gateway":
-		default:
-			return d.errorf("spec.targetRefs: kind %q is not supported by the demo; use Service or Gateway", t.Kind)
+		case t.Kind == "GatewayClass", t.Kind == "Gateway" && r.mesh.Waypoint == Waypoint{d.Namespace, t.Name}:
+			wholeWaypoint = true
 		}
 	}
+	switch {
+	case wholeWaypoint:
+		p.Services = nil
+	case len(p.Services) == 0:
+		r.warnf(d, "skipped because it does not target the waypoint or a Service")
+		return nil
+	}
+	switch {
+	case a.Match != nil:
+		return d.Errorf("spec.match", cannotSkip)
+	case !slices.Contains([]string{"", "UNSPECIFIED", "UNSPECIFIED_PHASE", "AUTHN", "AUTHZ", "STATS"}, a.Phase):
+		return d.Errorf("spec.phase", "invalid value %q; must be AUTHN, AUTHZ or STATS", a.Phase)
+	case wasm == nil:
+	case wasm.URL == "":
+		return d.Errorf(wasmPath+".url", "missing")
+	case wasm.Type == "NETWORK":
+		return d.Errorf(wasmPath+".type", cannotSkip)
+	case wasm.VMConfig != nil:
+		return d.Errorf(wasmPath+".vmConfig", cannotSkip)
+	default:
+		p.URL, p.Config = wasm.URL, string(wasm.PluginConfig)
+		p.FailOpen = cmp.Or(wasm.FailStrategy, "FAIL_CLOSE") == "FAIL_OPEN"
+		if !strings.Contains(p.URL, "://") {
+			p.URL = "oci://" + p.URL // Istio's default scheme
+		}
+		if wasm.SHA256 != "" {
+			r.skipField(d, wasmPath+".sha256")
+		}
+	}
+	if strings.HasPrefix(p.Phase, "UNSPECIFIED") {
+		p.Phase = ""
+	}
 	r.mesh.Plugins = append(r.mesh.Plugins, p)
+	return nil
+}
+
+// readEnvoyFilter returns an error for an EnvoyFilter that patches the waypoint,
+// because a patch can add or remove access control.
+func (r *reader) readEnvoyFilter(d *document) error {
+	var spec struct {
+		TargetRefs []targetRef `json:"targetRefs"`
+
+		_ struct{} `others:"workloadSelector configPatches priority"`
+	}
+	if err := d.DecodeSpec(&spec); err != nil {
+		return err
+	}
+	for _, t := range spec.TargetRefs {
+		if t.Kind != "Gateway" || r.mesh.Waypoint == (Waypoint{d.Namespace, t.Name}) {
+			return d.Errorf("spec.configPatches", cannotSkip)
+		}
+	}
+	r.warnf(d, "skipped because its targetRefs do not name the waypoint or a Service")
 	return nil
 }

@@ -7,53 +7,44 @@ import (
 	"slices"
 )
 
-func (r *reader) pod(d *document) error {
-	var spec podSpec
-	if err := d.spec(&spec); err != nil {
-		return err
-	}
-	r.addPod(d, d.Metadata.Name, d.Metadata.Name, false, d.Metadata.Labels, &spec)
-	return nil
-}
+// maxReplicas limits the pods per workload, because each one is a server with a
+// certificate.
+const maxReplicas = 100
 
-func (r *reader) deployment(d *document) error {
-	var spec deploymentSpec
-	if err := d.spec(&spec); err != nil {
+// readPods reads a Pod, or a controller such as a Deployment.
+func (r *reader) readPods(d *document) error {
+	info, err := d.DecodePods()
+	switch {
+	case err != nil:
 		return err
+	case !selects(info.MatchLabels, info.Labels):
+		return d.Errorf("spec.selector.matchLabels", "does not match the labels in spec.template")
+	case info.Replicas < 0:
+		return d.Errorf("spec.replicas", "must not be negative")
+	case info.Replicas > maxReplicas:
+		r.warnf(d, "the demo runs only %d of its %d replicas", maxReplicas, info.Replicas)
 	}
-	if !selects(spec.Selector.MatchLabels, spec.Template.Metadata.Labels) {
-		return d.errorf("spec.selector.matchLabels: does not match the labels in spec.template")
-	}
-	replicas := 1
-	if spec.Replicas != nil {
-		replicas = *spec.Replicas
-	}
-	if replicas < 0 || replicas > 100 {
-		return d.errorf("spec.replicas: invalid value %d; the demo supports 0 to 100", replicas)
-	}
-	for i := range replicas {
-		r.addPod(d, fmt.Sprintf("%s-%d", d.Metadata.Name, i), d.Metadata.Name, true, spec.Template.Metadata.Labels, &spec.Template.Spec)
-	}
-	return nil
-}
-
-func (r *reader) addPod(d *document, name, workload string, deployment bool, labels map[string]string, spec *podSpec) {
-	p := &Pod{
-		Namespace: d.Metadata.Namespace, Name: name, Labels: labels, Workload: workload, Deployment: deployment, Ports: map[string]uint16{},
-		Account: Account{d.Metadata.Namespace, cmp.Or(spec.ServiceAccountName, spec.ServiceAccount, "default")},
-	}
-	for _, c := range spec.Containers {
-		for _, port := range c.Ports {
+	for i := range min(info.Replicas, maxReplicas) {
+		p := &Pod{
+			Namespace: d.Namespace, Name: d.Name, Labels: info.Labels, Workload: d.Name, Deployment: d.Kind != "Pod",
+			Ports: map[string]uint16{}, Account: Account{d.Namespace, info.ServiceAccount},
+			HBONE: !info.HostNetwork, // Istio does not enroll pods on the host network
+		}
+		if p.Deployment {
+			p.Name = fmt.Sprintf("%s-%d", d.Name, i)
+		}
+		for _, port := range info.Ports {
 			if port.Protocol != "" && port.Protocol != "TCP" {
 				continue // it goes around every waypoint
 			}
-			p.Listens = append(p.Listens, port.ContainerPort)
+			p.Listens = append(p.Listens, port.Port)
 			if port.Name != "" {
-				p.Ports[port.Name] = port.ContainerPort
+				p.Ports[port.Name] = port.Port
 			}
 		}
+		r.pods = append(r.pods, p)
 	}
-	r.pods = append(r.pods, p)
+	return nil
 }
 
 const dataplaneMode = "istio.io/dataplane-mode"
@@ -66,7 +57,7 @@ func (r *reader) placePods() {
 	taken := map[netip.Addr]bool{}
 	for _, p := range r.pods {
 		p.IP = pick(podRange, p.Namespace+"/"+p.Name, taken)
-		p.HBONE = cmp.Or(p.Labels[dataplaneMode], r.namespaces[p.Namespace][dataplaneMode]) != "none"
+		p.HBONE = p.HBONE && cmp.Or(p.Labels[dataplaneMode], r.namespaces[p.Namespace][dataplaneMode]) != "none"
 	}
 	r.mesh.Pods = r.pods
 }
@@ -79,10 +70,19 @@ func (r *reader) addClients() {
 	}
 	for _, a := range r.mesh.Accounts {
 		if !has[a] {
-			r.mesh.Pods = append(r.mesh.Pods, &Pod{
-				Namespace: a.Namespace, Name: a.Name + "-client", IP: pick(podRange, a.String()+"-client", taken), Account: a, Workload: a.Name,
-				Labels: map[string]string{"app": a.Name}, HBONE: true,
-			})
+			r.mesh.Pods = append(r.mesh.Pods, newClientPod(a, podRange, taken))
 		}
+	}
+}
+
+// NewClient returns a client pod for a service account that the manifests do not
+// define. The control plane does not know the pod, so only its identity appears
+// in telemetry.
+func NewClient(a Account) *Pod { return newClientPod(a, extraClientRange, map[netip.Addr]bool{}) }
+
+func newClientPod(a Account, addresses netip.Prefix, taken map[netip.Addr]bool) *Pod {
+	return &Pod{
+		Namespace: a.Namespace, Name: a.Name + "-client", IP: pick(addresses, a.String()+"-client", taken), Account: a, Workload: a.Name,
+		Labels: map[string]string{"app": a.Name}, HBONE: true,
 	}
 }

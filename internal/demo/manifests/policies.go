@@ -1,32 +1,155 @@
 package manifests
 
 import (
-	"errors"
-	"strings"
+	"fmt"
+	"net/netip"
+	"slices"
 
+	securityv1 "istio.io/api/security/v1beta1"
+
+	"github.com/gowaypoint/gowaypoint/authz"
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+	"github.com/gowaypoint/gowaypoint/authz/pathnorm"
 	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
+	"github.com/gowaypoint/gowaypoint/authz/x/query"
 )
 
-// readPolicies reads AuthorizationPolicies and RequestAuthentications as waypoint authz does. What is wrong with a document as such is told already.
-func (r *reader) readPolicies(files []File) []error {
-	var sources []manifest.Source
-	for _, f := range files {
-		sources = append(sources, manifest.Source{Name: f.Name, Data: f.Data})
+// readPolicies reads the policies in sources in the same way as "waypoint
+// authz". It also reads the mesh configuration, and returns an error if that
+// would change a decision.
+func (r *reader) readPolicies(sources []manifest.Source) error {
+	only := []string{"AuthorizationPolicy", "RequestAuthentication", "IstioOperator", "ConfigMap"}
+	set, err := manifest.Read(sources, manifest.Options{Only: only})
+	if err != nil {
+		return err
 	}
-	set, err := manifest.Read(sources, manifest.Options{Only: []string{"AuthorizationPolicy", "RequestAuthentication"}})
-	if err == nil {
-		r.policies, r.mesh.Policies, r.mesh.Authentications = set, set.IstioPolicies(), set.IstioAuthentications()
-		return nil
+	r.policies, r.mesh.Policies, r.mesh.Authentications = set, set.IstioPolicies(), set.IstioAuthentications()
+
+	config := set.MeshConfig
+	var setting string
+	switch {
+	case len(r.mesh.Policies) == 0:
+	case !slices.Contains([]string{"BASE", "DEFAULT"}, set.PathNormalization()):
+		setting = "pathNormalization"
+	case !slices.Contains([]string{"", TrustDomain}, config.GetTrustDomain()) || len(config.GetTrustDomainAliases()) > 0:
+		setting = "trustDomain"
+	case !slices.Contains([]string{"", "istio-system"}, config.GetRootNamespace()):
+		setting = "rootNamespace"
 	}
-	var all manifest.Errors
-	if !errors.As(err, &all) {
-		return []error{err}
+	if setting != "" {
+		return fmt.Errorf("meshConfig.%s: the demo only simulates the default, and this setting can change which requests are allowed", setting)
 	}
-	var out []error
-	for _, e := range all {
-		if e.Object != "" && !strings.HasPrefix(e.Field, "metadata") {
-			out = append(out, e)
+	return nil
+}
+
+// checkPolicies validates the policies, and warns about those that neither the
+// waypoint nor ztunnel enforces as written.
+func (r *reader) checkPolicies() []error {
+	w := r.mesh.Waypoint
+	waypoint := istio.Target{Gateway: istio.Object{Namespace: w.Namespace, Name: w.Name}}
+	for _, s := range r.mesh.Services {
+		waypoint.Objects = append(waypoint.Objects, istio.Object{Kind: "Service", Namespace: s.Namespace, Name: s.Name})
+	}
+	var errs []error
+	for _, p := range r.mesh.Policies {
+		if err := r.checkPolicy(p, waypoint); err != nil {
+			errs = append(errs, err)
 		}
 	}
-	return out
+	for _, a := range r.mesh.Authentications {
+		if len(manifest.RefsIn(a.Namespace, a.Spec)) == 0 {
+			r.warnings.add("RequestAuthentication "+a.Namespace+"/"+a.Name,
+				"not enforced because it has no targetRefs, and ztunnel does not verify tokens")
+		}
+	}
+	return errs
+}
+
+func (r *reader) checkPolicy(p istio.Policy, waypoint istio.Target) error {
+	name := "AuthorizationPolicy " + p.Namespace + "/" + p.Name
+	if err := p.Validate(istio.Newest); err != nil {
+		return r.policies.Locate(err)
+	}
+	targets, unenforced := []istio.Target{waypoint}, "it does not target the waypoint or a Service that uses it"
+	if len(manifest.Refs(&p)) == 0 {
+		targets, unenforced = nil, "it selects no pod in the mesh"
+		for _, pod := range r.mesh.Pods {
+			if t := ztunnelTarget(pod); pod.HBONE && (p.Namespace == pod.Namespace || p.Namespace == "istio-system") &&
+				t.Workload.IsSelectedBy(p.Spec.GetSelector()) {
+				targets = []istio.Target{t}
+				break
+			}
+		}
+	}
+	if len(targets) == 0 {
+		r.warnings.add(name, "not enforced because %s", unenforced)
+		return nil
+	}
+	rules, err := istio.Compile([]istio.Policy{p}, targets[0])
+	if err != nil {
+		return r.policies.Locate(err)
+	}
+	if p.Spec.GetAction() == securityv1.AuthorizationPolicy_CUSTOM && len(rules.Custom) > 0 {
+		return fmt.Errorf("%s: %s: the demo cannot call the external authorization provider %q, which decides whether requests are allowed",
+			r.policies.Policy(p.Namespace, p.Name).At("spec.action"), name, p.Spec.GetProvider().GetName())
+	}
+	for _, s := range rules.Skipped {
+		if s.Why == "targets other resources" {
+			r.warnings.add(name, "not enforced because %s", unenforced)
+		} else {
+			r.warnings.add(name, "%s", s.Why)
+		}
+	}
+	for _, n := range rules.Notes {
+		r.warnings.add(name, "%s", n.Text)
+	}
+	return nil
+}
+
+// ztunnelTarget returns the target for the rules that ztunnel enforces for pod.
+func ztunnelTarget(pod *Pod) istio.Target {
+	return istio.Target{TCP: true, Workload: &istio.Workload{
+		Namespace: pod.Namespace, Name: pod.Name, Labels: pod.Labels, ServiceAccount: pod.Account.Name, Mode: istio.Ambient,
+	}}
+}
+
+// compileZtunnelPolicies sets the L4 rules of each pod in the mesh. It warns
+// about Services whose pods deny the waypoint, which is the most common mistake
+// when a waypoint is added.
+func (r *reader) compileZtunnelPolicies() error {
+	for _, pod := range r.mesh.Pods {
+		if !pod.HBONE {
+			continue
+		}
+		rules, err := istio.Compile(r.mesh.Policies, ztunnelTarget(pod))
+		if err != nil {
+			return r.policies.Locate(err)
+		}
+		if pod.ztunnelRules, err = rules.Chain(); err != nil {
+			return err
+		}
+	}
+	waypoint := Account(r.mesh.Waypoint)
+	for _, s := range r.mesh.Services {
+		for _, pod := range r.mesh.Endpoints(s) {
+			for _, port := range s.Ports {
+				if !pod.Allows(waypoint.Principal(), WaypointIP, port.Target(pod)) {
+					r.warnings.add("Service "+s.Namespace+"/"+s.Name, "requests fail with 503 because ztunnel denies the waypoint's "+
+						"connections to its pods. Policies without targetRefs see the waypoint's identity, not the client's, "+
+						"and must allow the principal %s/ns/%s/sa/%s", TrustDomain, waypoint.Namespace, waypoint.Name)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+// Allows reports whether ztunnel accepts a connection to port of the pod from a
+// peer with the given SPIFFE ID and address.
+func (p *Pod) Allows(principal string, source netip.Addr, port uint16) bool {
+	q := query.Query{TCP: true, Source: principal, SourceIP: source, RemoteIP: source, DestinationIP: p.IP, Port: port}
+	request, err := q.Request(pathnorm.Base)
+	return err == nil && !slices.ContainsFunc(p.ztunnelRules, func(s authz.Stage) bool {
+		return s.Enforced != nil && !s.Enforced.Decide(request).Allowed
+	})
 }

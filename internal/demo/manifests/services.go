@@ -8,12 +8,15 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"github.com/gowaypoint/gowaypoint/authz/x/manifest"
 )
 
 // Ranges that addresses are taken from: kind's defaults, which no machine routes.
 var (
-	serviceRange = netip.MustParsePrefix("10.96.0.0/16")
-	podRange     = netip.MustParsePrefix("10.244.0.0/16")
+	serviceRange     = netip.MustParsePrefix("10.96.0.0/16")
+	podRange         = netip.MustParsePrefix("10.244.0.0/16")
+	extraClientRange = netip.MustParsePrefix("10.246.0.0/16")
 )
 
 const useWaypoint = "istio.io/use-waypoint"
@@ -23,40 +26,36 @@ type loadedService struct {
 	doc *document
 }
 
-func (r *reader) service(d *document) error {
-	var spec serviceSpec
-	if err := d.spec(&spec); err != nil {
+func (r *reader) readService(d *document) error {
+	spec, err := d.DecodeService()
+	if err != nil {
 		return err
 	}
 	switch {
 	case spec.Type == "ExternalName":
-		r.leaveOut(d, "ignored because an ExternalName Service points outside the mesh")
+		r.warnf(d, "skipped because an ExternalName Service points outside the mesh")
 		return nil
 	case spec.ClusterIP == "None":
-		r.leaveOut(d, "ignored because a headless Service has no cluster IP for a waypoint to serve")
+		r.warnf(d, "skipped because a headless Service has no cluster IP for a waypoint to serve")
 		return nil
 	}
-	s := &Service{Namespace: d.Metadata.Namespace, Name: d.Metadata.Name, Selector: spec.Selector}
+	s := &Service{Namespace: d.Namespace, Name: d.Name, Selector: spec.Selector}
 	if spec.ClusterIP != "" {
 		a, err := netip.ParseAddr(spec.ClusterIP)
 		if err != nil {
-			return d.errorf("spec.clusterIP: %w", err)
+			return d.Errorf("spec.clusterIP", "%v", err)
 		}
 		s.VIP = a
 	}
 	for i, p := range spec.Ports {
 		if p.Protocol != "" && p.Protocol != "TCP" {
-			r.leaveOut(d, fmt.Sprintf("port %d is ignored because %s traffic bypasses waypoints", p.Port, p.Protocol))
+			r.warnf(d, "port %d is skipped because %s traffic bypasses waypoints", p.Port, p.Protocol)
 			continue
 		}
 		if p.Port == 0 {
-			return d.errorf("spec.ports[%d].port: missing", i)
+			return d.Errorf(fmt.Sprintf("spec.ports[%d].port", i), "missing")
 		}
-		protocol, err := protocolOf(p)
-		if err != nil {
-			return d.errorf("spec.ports[%d]: %w", i, err)
-		}
-		s.Ports = append(s.Ports, Port{p.Name, p.Port, protocol, p.TargetPort})
+		s.Ports = append(s.Ports, Port{p.Name, p.Port, protocolOf(p), p.TargetPort, p.TargetPortName})
 	}
 	r.services = append(r.services, loadedService{s, d})
 	return nil
@@ -64,15 +63,15 @@ func (r *reader) service(d *document) error {
 
 // protocolOf is Istio's rule: appProtocol, else the part of the name before the first dash. What is not known there is looked
 // for in the bytes, save for the well-known ports of protocols in which the server speaks first.
-func protocolOf(p servicePort) (Protocol, error) {
+func protocolOf(p manifest.ServicePortInfo) Protocol {
 	name := p.AppProtocol
 	switch name {
 	case "kubernetes.io/h2c":
-		return HTTP2, nil
+		return HTTP2
 	case "kubernetes.io/ws":
-		return HTTP, nil
+		return HTTP
 	case "kubernetes.io/wss":
-		return TCP, nil
+		return TCP
 	case "":
 		name, _, _ = strings.Cut(p.Name, "-")
 		if p.Name == "grpc-web" || strings.HasPrefix(p.Name, "grpc-web-") {
@@ -81,20 +80,18 @@ func protocolOf(p servicePort) (Protocol, error) {
 	}
 	switch strings.ToLower(name) {
 	case "http":
-		return HTTP, nil
-	case "http2", "grpc":
-		return HTTP2, nil
-	case "tcp":
-		return TCP, nil
+		return HTTP
+	case "http2", "grpc", "grpc-web":
+		return HTTP2
+	case "tcp", "mongo", "redis", "mysql":
+		return TCP
 	case "https", "tls":
-		return TLS, nil
-	case "mongo", "redis", "mysql", "udp", "grpc-web":
-		return 0, fmt.Errorf("protocol %s is not supported; use http, http2, grpc, https, tls or tcp, or leave it unset", name)
+		return TLS
 	}
 	if slices.Contains([]uint16{25, 53, 3306, 27017}, p.Port) {
-		return TCP, nil
+		return TCP
 	}
-	return Auto, nil
+	return Auto
 }
 
 // placeServices gives addresses and finds out which services use the waypoint.
@@ -105,15 +102,24 @@ func (r *reader) placeServices() error {
 	taken := map[netip.Addr]bool{}
 	for _, s := range r.services {
 		if s.VIP.IsValid() && taken[s.VIP] {
-			return s.doc.errorf("spec.clusterIP: %s is already used by another Service", s.VIP)
+			return s.doc.Errorf("spec.clusterIP", "%s is already used by another Service", s.VIP)
 		}
 		taken[s.VIP] = true
+	}
+	// Manifests often leave the label to "istioctl waypoint apply --enroll-namespace".
+	enrollAll := r.madeUp || !slices.ContainsFunc(r.services, func(s loadedService) bool {
+		label := cmp.Or(s.doc.Labels[useWaypoint], r.namespaces[s.Namespace][useWaypoint])
+		return label != "" && label != "none"
+	})
+	if enrollAll && !r.madeUp {
+		w := r.mesh.Waypoint
+		r.warnings.add("Gateway "+w.Namespace+"/"+w.Name, "no Service or Namespace has the label %s, so the demo uses this waypoint for all Services", useWaypoint)
 	}
 	for _, s := range r.services {
 		if !s.VIP.IsValid() {
 			s.VIP = pick(serviceRange, s.Namespace+"/"+s.Name, taken)
 		}
-		labels := s.doc.Metadata.Labels
+		labels := s.doc.Labels
 		waypoint, own := labels[useWaypoint]
 		ns := labels["istio.io/use-waypoint-namespace"]
 		if !own {
@@ -121,14 +127,15 @@ func (r *reader) placeServices() error {
 		}
 		s.Demo = s.doc.file.Demo
 		switch w := r.mesh.Waypoint; {
-		case r.madeUp && waypoint != "none":
+		case enrollAll && waypoint != "none":
 			r.mesh.Services = append(r.mesh.Services, s.Service)
 		case waypoint == "" || waypoint == "none":
 			r.mesh.Direct = append(r.mesh.Direct, s.Service)
 		case waypoint == w.Name && cmp.Or(ns, s.Namespace) == w.Namespace:
 			r.mesh.Services = append(r.mesh.Services, s.Service)
 		default:
-			return s.doc.errorf("label %s: waypoint %s/%s does not exist", useWaypoint, cmp.Or(ns, s.Namespace), waypoint)
+			r.warnf(s.doc, "cannot be called because it uses the waypoint %s/%s, which the demo does not run", cmp.Or(ns, s.Namespace), waypoint)
+			r.mesh.Direct = append(r.mesh.Direct, s.Service)
 		}
 	}
 	if len(r.mesh.Services) == 0 {

@@ -2,106 +2,113 @@ package manifests
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 
-	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/proto"
-	"google.golang.org/protobuf/reflect/protoreflect"
 	networkingv1 "istio.io/api/networking/v1alpha3"
 )
 
-// message reads a spec into a message of Istio's API. Fields that it does not have are an error.
-func (d *document) message(into proto.Message) error {
-	if len(d.Spec) == 0 {
-		return nil
-	}
-	if err := protojson.Unmarshal(d.Spec, into); err != nil {
-		return d.errorf("spec: %w", err)
-	}
-	return nil
+// appliesToMesh reports whether a VirtualService or match with the given list of
+// gateways applies to requests inside the mesh.
+func appliesToMesh(gateways []string) bool {
+	return len(gateways) == 0 || slices.Contains(gateways, "mesh")
 }
 
-// only returns an error for a field that is set and not among those named: the demo would pass it over.
-func only(m proto.Message, path string, names ...string) error {
-	var err error
-	m.ProtoReflect().Range(func(f protoreflect.FieldDescriptor, _ protoreflect.Value) bool {
-		for _, name := range names {
-			if f.JSONName() == name {
-				return true
-			}
-		}
-		err = fmt.Errorf("%s%s is not supported by the demo; it requires a real istiod", path, f.JSONName())
-		return false
-	})
-	return err
-}
-
-func (r *reader) virtualService(d *document) error {
+func (r *reader) readVirtualService(d *document) error {
 	spec := &networkingv1.VirtualService{}
-	if err := d.message(spec); err != nil {
+	if err := d.DecodeMessage(spec); err != nil {
 		return err
 	}
-	if err := only(spec, "spec.", "hosts", "http", "gateways", "exportTo"); err != nil {
-		return d.errorf("%w", err)
+	if !appliesToMesh(spec.GetGateways()) {
+		r.warnf(d, "skipped because it applies only to the gateway %s", strings.Join(spec.GetGateways(), ", "))
+		return nil
 	}
-	for i, g := range spec.GetGateways() {
-		if g != "mesh" {
-			return d.errorf("spec.gateways[%d]: %s refers to an ingress gateway, which the demo does not support", i, g)
+	route := &Route{Namespace: d.Namespace, Name: d.Name, Ordered: true, doc: d}
+	for _, host := range spec.GetHosts() {
+		if namespace, name, ok := parseServiceHost(host, d.Namespace); ok {
+			route.Parents = append(route.Parents, Parent{Namespace: namespace, Name: name})
+		} else {
+			r.warnf(d, "skipped for the host %q, which is not a Service", host)
 		}
 	}
-	out := &Route{Namespace: d.Metadata.Namespace, Name: d.Metadata.Name, Ordered: true, doc: d}
-	for _, h := range spec.GetHosts() {
-		ns, name := serviceOf(h, out.Namespace)
-		out.Parents = append(out.Parents, Parent{Namespace: ns, Name: name})
+	if len(spec.GetHosts()) == 0 {
+		r.warnf(d, "skipped because the demo does not simulate delegation")
 	}
+	if len(route.Parents) == 0 {
+		return nil
+	}
+	r.skipOtherFields(d, "spec", spec, "hosts", "http", "gateways", "exportTo")
 	for i, in := range spec.GetHttp() {
-		rule, err := httpRule(in, out.Namespace)
+		rule, err := r.convertHTTPRule(d, fmt.Sprintf("spec.http[%d]", i), in)
 		if err != nil {
-			return d.errorf("spec.http[%d].%w", i, err)
+			return err
 		}
-		out.Rules = append(out.Rules, rule)
+		route.Rules = append(route.Rules, rule)
 	}
-	r.mesh.Routes = append(r.mesh.Routes, out)
+	if len(route.Rules) > 0 {
+		r.mesh.Routes = append(r.mesh.Routes, route)
+	}
 	return nil
 }
 
-// serviceOf finds out which Service a host names: cart, cart.shop or cart.shop.svc.cluster.local.
-func serviceOf(host, namespace string) (ns, name string) {
+// parseServiceHost returns the Service that a host such as cart, cart.shop or
+// cart.shop.svc.cluster.local names. It returns false for wildcards and for
+// hosts outside the cluster.
+func parseServiceHost(host, defaultNamespace string) (namespace, name string, ok bool) {
 	name, rest, _ := strings.Cut(host, ".")
-	ns, _, _ = strings.Cut(rest, ".")
-	return cmp.Or(ns, namespace), name
+	namespace, suffix, _ := strings.Cut(rest, ".")
+	if name == "" || strings.Contains(host, "*") || !slices.Contains([]string{"", "svc", "svc." + TrustDomain}, suffix) {
+		return "", host, false
+	}
+	return cmp.Or(namespace, defaultNamespace), name, true
 }
 
-func httpRule(in *networkingv1.HTTPRoute, namespace string) (Rule, error) {
-	out := Rule{Name: in.GetName(), Timeout: in.GetTimeout().AsDuration()}
-	if err := only(in, "", "name", "match", "route", "redirect", "rewrite", "timeout", "headers", "fault", "directResponse"); err != nil {
-		return out, err
+// convertHTTPRule converts the VirtualService rule at path in d. The result has
+// no matches if the demo skips the rule.
+func (r *reader) convertHTTPRule(d *document, path string, in *networkingv1.HTTPRoute) (Rule, error) {
+	out := Rule{Name: in.GetName(), Timeout: in.GetTimeout().AsDuration(), Retries: in.GetRetries()}
+	if in.GetDelegate() != nil {
+		return out, d.Errorf(path+".delegate", cannotSkip)
 	}
-	for i, m := range in.GetMatch() {
-		match, err := httpMatch(m)
-		if err != nil {
-			return out, fmt.Errorf("match[%d].%w", i, err)
-		}
-		out.Matches = append(out.Matches, match)
+	r.skipOtherFields(d, path, in, "name", "match", "route", "redirect", "rewrite", "timeout", "retries", "headers", "fault", "directResponse")
+	r.skipOtherFields(d, path+".retries", in.GetRetries(), "attempts", "perTryTimeout", "retryOn", "backoff")
+	r.skipOtherFields(d, path+".fault.delay", in.GetFault().GetDelay(), "fixedDelay", "percentage")
+	if other := otherFields(in.GetFault().GetAbort(), "httpStatus", "percentage"); len(other) > 0 {
+		return out, d.Errorf(path+".fault.abort."+other[0], cannotSkip)
 	}
-	if len(out.Matches) == 0 {
+	if len(in.GetMatch()) == 0 {
 		out.Matches = []Match{{}}
 	}
-	for i, to := range in.GetRoute() {
-		if err := only(to, "", "destination", "weight"); err != nil {
-			return out, fmt.Errorf("route[%d].%w", i, err)
+	for i, m := range in.GetMatch() {
+		at := fmt.Sprintf("%s.match[%d]", path, i)
+		other := otherFields(m, "name", "uri", "method", "scheme", "authority", "headers", "withoutHeaders", "queryParams",
+			"ignoreUriCase", "port", "gateways", "statPrefix")
+		if slices.ContainsFunc(keys(m.GetHeaders()), func(name string) bool { return strings.HasPrefix(name, "@") }) {
+			other = append(other, "headers") // a match on JWT claims
 		}
-		ns, name := serviceOf(to.GetDestination().GetHost(), namespace)
-		weight := uint32(to.GetWeight()) //nolint:gosec // not negative: the API says so
+		switch {
+		case !appliesToMesh(m.GetGateways()):
+			r.warnf(d, "%s is skipped because it applies only to a gateway", at)
+		case len(other) == 0:
+			out.Matches = append(out.Matches, httpMatch(m))
+		case len(in.GetRoute()) == 0 || in.GetFault().GetAbort() != nil:
+			// The rule keeps requests from reaching the backend.
+			return out, d.Errorf(at+"."+other[0], cannotSkip)
+		default:
+			r.warnf(d, "%s is skipped because the demo does not simulate its %s", at, other[0])
+		}
+	}
+	for i, to := range in.GetRoute() {
+		r.skipOtherFields(d, fmt.Sprintf("%s.route[%d]", path, i), to, "destination", "weight")
+		namespace, name, _ := parseServiceHost(to.GetDestination().GetHost(), d.Namespace)
+		weight := uint32(max(to.GetWeight(), 0))
 		if len(in.GetRoute()) == 1 {
 			weight = 1
 		}
 		out.Backends = append(out.Backends, Backend{
-			Namespace: ns, Name: name, Port: uint16(to.GetDestination().GetPort().GetNumber()), //nolint:gosec // a port
+			Namespace: namespace, Name: name, Port: uint16(to.GetDestination().GetPort().GetNumber()),
 			Weight: weight, Subset: to.GetDestination().GetSubset(),
 		})
 	}
@@ -109,9 +116,7 @@ func httpRule(in *networkingv1.HTTPRoute, namespace string) (Rule, error) {
 		out.Filters = append(out.Filters, Filter{Request: modifier(h.GetRequest())}, Filter{Response: modifier(h.GetResponse())})
 	}
 	if w := in.GetRewrite(); w != nil {
-		if err := only(w, "rewrite.", "uri", "authority"); err != nil {
-			return out, err
-		}
+		r.skipOtherFields(d, path+".rewrite", w, "uri", "authority")
 		rewrite := &Rewrite{Hostname: w.GetAuthority()}
 		if w.GetUri() != "" {
 			rewrite.Path = &PathModifier{Type: "Literal", Prefix: w.GetUri()}
@@ -119,9 +124,7 @@ func httpRule(in *networkingv1.HTTPRoute, namespace string) (Rule, error) {
 		out.Filters = append(out.Filters, Filter{Rewrite: rewrite})
 	}
 	if x := in.GetRedirect(); x != nil {
-		if err := only(x, "redirect.", "uri", "authority", "scheme", "port", "redirectCode"); err != nil {
-			return out, err
-		}
+		r.skipOtherFields(d, path+".redirect", x, "uri", "authority", "scheme", "port", "redirectCode")
 		redirect := &Redirect{Scheme: x.GetScheme(), Hostname: x.GetAuthority(), Port: uint16(x.GetPort()), StatusCode: int(cmp.Or(x.GetRedirectCode(), 301))} //nolint:gosec // a port
 		if x.GetUri() != "" {
 			redirect.Path = &PathModifier{Type: "ReplaceFullPath", Full: x.GetUri()}
@@ -146,11 +149,8 @@ func modifier(h *networkingv1.Headers_HeaderOperations) *HeaderModifier {
 	return out
 }
 
-func httpMatch(in *networkingv1.HTTPMatchRequest) (Match, error) {
-	var out Match
-	if err := only(in, "", "name", "uri", "method", "headers", "queryParams"); err != nil {
-		return out, err
-	}
+func httpMatch(in *networkingv1.HTTPMatchRequest) Match {
+	out := Match{IgnorePathCase: in.GetIgnoreUriCase(), Port: uint16(in.GetPort())}
 	if u := in.GetUri(); u != nil {
 		kind, value := matched(u)
 		if kind == "Prefix" {
@@ -158,21 +158,23 @@ func httpMatch(in *networkingv1.HTTPMatchRequest) (Match, error) {
 		}
 		out.Path = &PathMatch{Type: kind, Value: value}
 	}
-	if m := in.GetMethod(); m != nil {
-		if m.GetExact() == "" {
-			return out, errors.New("method: the demo supports only exact matches")
-		}
-		out.Method = m.GetExact()
+	pseudoHeaders := map[string]*networkingv1.StringMatch{
+		":method": in.GetMethod(), ":scheme": in.GetScheme(), ":authority": in.GetAuthority(),
 	}
-	for _, name := range keys(in.GetHeaders()) {
-		kind, value := matched(in.GetHeaders()[name])
-		out.Headers = append(out.Headers, ValueMatch{kind, name, value})
+	maps.DeleteFunc(pseudoHeaders, func(_ string, m *networkingv1.StringMatch) bool { return m == nil })
+	out.Headers = append(valueMatches(pseudoHeaders), valueMatches(in.GetHeaders())...)
+	out.WithoutHeaders, out.Query = valueMatches(in.GetWithoutHeaders()), valueMatches(in.GetQueryParams())
+	return out
+}
+
+// valueMatches converts string matches by name, sorted by name.
+func valueMatches(byName map[string]*networkingv1.StringMatch) []ValueMatch {
+	var out []ValueMatch
+	for _, name := range keys(byName) {
+		kind, value := matched(byName[name])
+		out = append(out, ValueMatch{kind, name, value})
 	}
-	for _, name := range keys(in.GetQueryParams()) {
-		kind, value := matched(in.GetQueryParams()[name])
-		out.Query = append(out.Query, ValueMatch{kind, name, value})
-	}
-	return out, nil
+	return out
 }
 
 // matched is the kind and the value of a match. One without a value asks that there is one.
@@ -186,30 +188,6 @@ func matched(m *networkingv1.StringMatch) (kind, value string) {
 		return "RegularExpression", x.Regex
 	}
 	return "RegularExpression", ".*"
-}
-
-// Subset is a part of a Service's pods, by a DestinationRule.
-type Subset struct {
-	Namespace, Service, Name string
-	Labels                   map[string]string
-}
-
-func (r *reader) destinationRule(d *document) error {
-	spec := &networkingv1.DestinationRule{}
-	if err := d.message(spec); err != nil {
-		return err
-	}
-	if err := only(spec, "spec.", "host", "subsets", "exportTo"); err != nil {
-		return d.errorf("%w", err)
-	}
-	ns, name := serviceOf(spec.GetHost(), d.Metadata.Namespace)
-	for i, s := range spec.GetSubsets() {
-		if err := only(s, fmt.Sprintf("spec.subsets[%d].", i), "name", "labels"); err != nil {
-			return d.errorf("%w", err)
-		}
-		r.mesh.Subsets = append(r.mesh.Subsets, Subset{ns, name, s.GetName(), s.GetLabels()})
-	}
-	return nil
 }
 
 // keys are the keys of a map, in one order.

@@ -37,6 +37,50 @@ type running struct {
 	app    *app
 	tunnel *hbone.Acceptor
 	stop   context.CancelFunc
+
+	mu sync.Mutex
+	// current is the pod from the latest manifests, which has the current policies.
+	current *manifests.Pod
+	// open holds the tunnels in use, so that a policy change can reset them.
+	open map[*h2.Stream]tunnelPeer
+}
+
+// tunnelPeer has the attributes of a tunnel that L4 policies can match.
+type tunnelPeer struct {
+	principal string
+	port      uint16
+}
+
+// admit reports whether the pod's policies allow the tunnel, and tracks it if
+// they do.
+func (r *running) admit(s *h2.Stream, peer tunnelPeer) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	// The waypoint is the only client of the demo's pods.
+	if !r.current.Allows(peer.principal, manifests.WaypointIP, peer.port) {
+		return false
+	}
+	r.open[s] = peer
+	return true
+}
+
+func (r *running) untrack(s *h2.Stream) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.open, s)
+}
+
+// updatePolicies applies the policies of p. Like ztunnel, it resets the open
+// tunnels that they deny.
+func (r *running) updatePolicies(p *manifests.Pod) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.current = p
+	for s, peer := range r.open {
+		if !p.Allows(peer.principal, manifests.WaypointIP, peer.port) {
+			s.Reset(message.Cancel)
+		}
+	}
 }
 
 // NewDestination makes a destination node without pods.
@@ -53,6 +97,7 @@ func (d *Destination) Sync(pods []*manifests.Pod, backends map[netip.Addr]string
 		wanted[p.IP] = true
 		if r := d.pods[p.IP]; r != nil {
 			if r.pod.Account == p.Account && r.pod.HBONE == p.HBONE && slices.Equal(r.pod.Listens, p.Listens) && r.app.is(p, backends[p.IP]) {
+				r.updatePolicies(p)
 				continue
 			}
 			d.end(r)
@@ -86,7 +131,7 @@ func (d *Destination) start(p *manifests.Pod, backend string) (*running, error) 
 	if err != nil {
 		return nil, err
 	}
-	r := &running{pod: p, app: a, stop: func() {}}
+	r := &running{pod: p, app: a, stop: func() {}, current: p, open: map[*h2.Stream]tunnelPeer{}}
 	if !p.HBONE {
 		for _, port := range listens(p) {
 			d.network.Route(netip.AddrPortFrom(p.IP, port), a.addr())
@@ -109,7 +154,7 @@ func (d *Destination) start(p *manifests.Pod, backend string) (*running, error) 
 	}
 	r.tunnel = &hbone.Acceptor{
 		TLS: func() (*tls.Config, error) { return conf, nil }, H2: func() h2.Options { return h2.Options{} }, Logger: d.log,
-		Handler: func(s *h2.Stream, _ *hbone.Conn) { r.serve(s) },
+		Handler: func(s *h2.Stream, _ *hbone.Conn) { r.serve(s, peerPrincipal(s)) },
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	r.stop = cancel
@@ -142,9 +187,20 @@ func listens(p *manifests.Pod) []uint16 {
 	return p.Listens
 }
 
-// serve answers one stream of an HBONE connection, with ztunnel's statuses: 400 for what is not a CONNECT to this pod, 503 when
-// the program does not answer, 200.
-func (r *running) serve(s *h2.Stream) {
+// peerPrincipal returns the SPIFFE ID in the client certificate of the stream's
+// connection, or "" if there is none.
+func peerPrincipal(s *h2.Stream) string {
+	conn, _ := s.Conn().Transport().(message.Conn)
+	if state := hbone.TLSState(conn); state != nil && len(state.PeerCertificates) > 0 && len(state.PeerCertificates[0].URIs) == 1 {
+		return state.PeerCertificates[0].URIs[0].String()
+	}
+	return ""
+}
+
+// This handles one stream of an HBONE connection from principal. Like ztunnel, it
+// responds with 400 unless the stream is a CONNECT to this pod, with 401 if a
+// policy denies it, and with 503 if the application is unreachable.
+func (r *running) serve(s *h2.Stream, principal string) {
 	var h message.Head
 	if _, err := s.ReadHead(&h); err != nil {
 		return
@@ -157,6 +213,11 @@ func (r *running) serve(s *h2.Stream) {
 		answer(400, true)
 		return
 	}
+	if !r.admit(s, tunnelPeer{principal, target.Port()}) {
+		answer(401, true)
+		return
+	}
+	defer r.untrack(s)
 	if ports := listens(r.pod); ports[0] != 0 && !slices.Contains(ports, target.Port()) {
 		answer(503, true) // connection refused
 		return

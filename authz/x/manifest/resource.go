@@ -1,0 +1,228 @@
+package manifest
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+)
+
+// A Resource is a Kubernetes object whose spec is not decoded yet. It gives the
+// demo, which needs more kinds than a [Set] has, the same parser, types and
+// error messages.
+type Resource struct {
+	Place
+	// APIVersion and Kind are both empty if the document is not a Kubernetes
+	// object.
+	APIVersion, Kind string
+	// Namespace is "default" if the object does not set one.
+	Namespace, Name string
+	// Labels is set by [Resource.DecodeMetadata].
+	Labels map[string]string
+
+	root *node
+}
+
+// ReadResources parses source and returns its objects, with lists replaced by
+// their items. If some documents are invalid, it returns the others together
+// with an error of type [Errors].
+func ReadResources(source Source) ([]*Resource, error) {
+	result := parse(source)
+	var all []*Resource
+	var add func(at Place, n *node, kind, version string)
+	add = func(at Place, n *node, kind, version string) {
+		kind, version = cmp.Or(n.str("kind"), kind), cmp.Or(n.str("apiVersion"), version)
+		if itemKind, ok := strings.CutSuffix(kind, "List"); ok && n.get("items") != nil {
+			for _, item := range n.get("items").elements() {
+				add(Place{at.File, at.Document, item.line}, item, itemKind, version)
+			}
+			return
+		}
+		metadata := n.get("metadata")
+		r := &Resource{
+			Place: at, APIVersion: version, Kind: kind, root: n,
+			Namespace: cmp.Or(metadata.str("namespace"), defaultNamespace), Name: metadata.str("name"),
+		}
+		switch looksLikeObject := kind != "" || version != "" || metadata != nil || n.get("spec") != nil; {
+		case looksLikeObject && (kind == "" || version == ""):
+			result.errors = append(result.errors, &Error{Place: at, Problem: "kind and apiVersion must be non-empty strings"})
+		case n.kind != isNull:
+			all = append(all, r)
+		}
+	}
+	for _, d := range result.documents {
+		add(d.at, d.node, "", "")
+	}
+	if len(result.errors) > 0 {
+		return all, result.errors
+	}
+	return all, nil
+}
+
+// String returns the kind and name, such as "Service shop/cart".
+func (r *Resource) String() string {
+	switch {
+	case r.Name == "":
+		return r.Kind
+	case r.Kind == "Namespace":
+		return r.Kind + " " + r.Name
+	}
+	return r.Kind + " " + r.Namespace + "/" + r.Name
+}
+
+// Group returns the API group, which is empty for core kinds such as Service.
+func (r *Resource) Group() string {
+	if group, _, ok := strings.Cut(r.APIVersion, "/"); ok {
+		return group
+	}
+	return ""
+}
+
+// Errorf returns an error for the field at path, such as "spec.rules[0]", with
+// the file and line.
+func (r *Resource) Errorf(path, format string, args ...any) error {
+	return r.check(func(p *problems) { p.at(path, format, args...) })
+}
+
+// check calls decode and returns the problems that it records.
+func (r *Resource) check(decode func(*problems)) error {
+	p := problems{root: r.root}
+	decode(&p)
+	if len(p.list) == 0 {
+		return nil
+	}
+	for _, e := range p.list {
+		e.File, e.Document, e.Object = r.File, r.Document, r.String()
+	}
+	return Errors(p.list)
+}
+
+// DecodeMetadata validates everything except the spec, and sets r.Labels. The
+// object may have the top-level fields in extra.
+func (r *Resource) DecodeMetadata(extra ...string) error {
+	return r.check(func(p *problems) {
+		rest := *r.root
+		rest.members = slices.DeleteFunc(slices.Clone(rest.members), func(m member) bool { return slices.Contains(extra, m.name) })
+		var h head
+		p.decode("", &rest, &h)
+		if r.Labels = h.Metadata.Labels; r.Name == "" && len(p.list) == 0 {
+			p.at("metadata", "name is missing")
+		}
+	})
+}
+
+// DecodeSpec decodes the spec into the struct that v points to. Fields are
+// matched by their json tags, and an unknown field is an error. A blank field
+// with the tag `others:"a b"` accepts the fields a and b without reading them.
+func (r *Resource) DecodeSpec(v any) error {
+	return r.check(func(p *problems) {
+		if spec := r.root.get("spec"); spec != nil {
+			p.decode("spec", spec, v)
+		}
+	})
+}
+
+// DecodeMessage decodes the spec into a message of Istio's API, with the rules
+// that istiod uses.
+func (r *Resource) DecodeMessage(m proto.Message) error {
+	return r.check(func(p *problems) { p.message("spec", r.root.get("spec"), m, false) })
+}
+
+// JSON returns the whole object as JSON.
+func (r *Resource) JSON() []byte { return r.root.json() }
+
+// RawJSON is a field of any type that [Resource.DecodeSpec] stores as JSON. It
+// is nil if the field is absent or null.
+type RawJSON []byte
+
+func (j *RawJSON) fromNode(n *node) string {
+	*j = n.json()
+	return ""
+}
+
+// ServiceInfo is the part of a Service's spec that affects routing.
+type ServiceInfo struct {
+	ClusterIP, Type string
+	Selector        map[string]string
+	Ports           []ServicePortInfo
+}
+
+// ServicePortInfo is one port of a Service.
+type ServicePortInfo struct {
+	Name, Protocol, AppProtocol string
+	Port                        uint16
+	// At most one of TargetPort and TargetPortName is set.
+	TargetPort     uint16
+	TargetPortName string
+}
+
+// DecodeService decodes the spec of a Service.
+func (r *Resource) DecodeService() (*ServiceInfo, error) {
+	var spec serviceSpec
+	if err := r.DecodeSpec(&spec); err != nil {
+		return nil, err
+	}
+	info := &ServiceInfo{ClusterIP: spec.ClusterIP, Type: spec.Type, Selector: spec.Selector}
+	return info, r.check(func(p *problems) {
+		for i, in := range spec.Ports {
+			port := ServicePortInfo{Name: in.Name, Protocol: in.Protocol, AppProtocol: in.AppProtocol, Port: in.Port}
+			if target := in.TargetPort; target != nil && target.kind == isText {
+				port.TargetPortName = target.text
+			} else if target != nil {
+				p.decode(fmt.Sprintf("spec.ports[%d].targetPort", i), target, &port.TargetPort)
+			}
+			info.Ports = append(info.Ports, port)
+		}
+	})
+}
+
+// PodInfo describes a Pod, or the pods of a Deployment or a similar kind.
+type PodInfo struct {
+	Replicas       int
+	Labels         map[string]string
+	MatchLabels    map[string]string // the controller's selector
+	ServiceAccount string
+	HostNetwork    bool
+	Ports          []ContainerPortInfo
+}
+
+// ContainerPortInfo is a port that a container declares.
+type ContainerPortInfo struct {
+	Name     string `json:"name"`
+	Port     uint16 `json:"containerPort"`
+	Protocol string `json:"protocol"`
+
+	_ inert `others:"hostPort hostIP"`
+}
+
+// DecodePods decodes the spec of a Pod, or of a controller with a pod template.
+// [Resource.DecodeMetadata] must be called first.
+func (r *Resource) DecodePods() (*PodInfo, error) {
+	var spec workloadSpec
+	info, pod, path := &PodInfo{Replicas: 1, Labels: r.Labels}, &spec.Template.Spec, "spec"
+	var err error
+	if r.Kind == "Pod" {
+		err = r.DecodeSpec(pod)
+	} else {
+		err = r.DecodeSpec(&spec)
+		info.Labels, path = spec.Template.Metadata.Labels, "spec.template.spec"
+	}
+	if err != nil {
+		return nil, err
+	}
+	info.ServiceAccount, info.HostNetwork = cmp.Or(pod.ServiceAccountName, pod.ServiceAccount, "default"), pod.HostNetwork
+	return info, r.check(func(p *problems) {
+		for field, into := range map[string]any{"spec.replicas": &info.Replicas, "spec.selector.matchLabels": &info.MatchLabels} {
+			if n := r.root.valueAt(field); n != nil {
+				p.decode(field, n, into)
+			}
+		}
+		for i, c := range pod.Containers {
+			if c.Ports != nil {
+				p.decode(fmt.Sprintf("%s.containers[%d].ports", path, i), c.Ports, &info.Ports)
+			}
+		}
+	})
+}

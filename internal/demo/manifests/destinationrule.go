@@ -1,0 +1,125 @@
+package manifests
+
+import (
+	"cmp"
+	"fmt"
+
+	networkingv1 "istio.io/api/networking/v1alpha3"
+)
+
+// A DestinationRule holds the traffic policy and the subsets of a Service.
+type DestinationRule struct {
+	Namespace, Service string
+	Spec               *networkingv1.DestinationRule
+}
+
+// A TrafficPolicy is the part of Istio's traffic policy that the demo simulates.
+// Any field may be nil.
+type TrafficPolicy struct {
+	LoadBalancer     *networkingv1.LoadBalancerSettings
+	ConnectionPool   *networkingv1.ConnectionPoolSettings
+	OutlierDetection *networkingv1.OutlierDetection
+}
+
+// policySettings is implemented by a traffic policy and by its port-level
+// settings.
+type policySettings interface {
+	GetLoadBalancer() *networkingv1.LoadBalancerSettings
+	GetConnectionPool() *networkingv1.ConnectionPoolSettings
+	GetOutlierDetection() *networkingv1.OutlierDetection
+	GetTls() *networkingv1.ClientTLSSettings
+}
+
+// Subsets returns the subsets of s.
+func (m *Mesh) Subsets(s *Service) []*networkingv1.Subset {
+	var all []*networkingv1.Subset
+	for _, rule := range m.DestinationRules {
+		if rule.Namespace == s.Namespace && rule.Service == s.Name {
+			all = append(all, rule.Spec.GetSubsets()...)
+		}
+	}
+	return all
+}
+
+// TrafficPolicy returns the policy for a port and subset of s. The subset may be
+// empty. As in Istio, port-level settings replace a whole policy, and a subset
+// overrides the settings that it has.
+func (m *Mesh) TrafficPolicy(s *Service, port uint16, subset string) TrafficPolicy {
+	var base, override *networkingv1.TrafficPolicy
+	for _, rule := range m.DestinationRules {
+		if rule.Namespace == s.Namespace && rule.Service == s.Name {
+			base = cmp.Or(base, rule.Spec.GetTrafficPolicy())
+		}
+	}
+	for _, candidate := range m.Subsets(s) {
+		if candidate.GetName() == subset {
+			override = cmp.Or(override, candidate.GetTrafficPolicy())
+		}
+	}
+	first, second := settingsForPort(override, port), settingsForPort(base, port)
+	return TrafficPolicy{
+		LoadBalancer:     cmp.Or(first.GetLoadBalancer(), second.GetLoadBalancer()),
+		ConnectionPool:   cmp.Or(first.GetConnectionPool(), second.GetConnectionPool()),
+		OutlierDetection: cmp.Or(first.GetOutlierDetection(), second.GetOutlierDetection()),
+	}
+}
+
+func settingsForPort(policy *networkingv1.TrafficPolicy, port uint16) policySettings {
+	for _, settings := range policy.GetPortLevelSettings() {
+		if settings.GetPort().GetNumber() == uint32(port) {
+			return settings
+		}
+	}
+	return policy
+}
+
+func (r *reader) readDestinationRule(d *document) error {
+	spec := &networkingv1.DestinationRule{}
+	if err := d.DecodeMessage(spec); err != nil {
+		return err
+	}
+	namespace, name, ok := parseServiceHost(spec.GetHost(), d.Namespace)
+	switch {
+	case !ok:
+		r.warnf(d, "skipped because the host %q is not a Service", spec.GetHost())
+		return nil
+	case spec.GetWorkloadSelector() != nil:
+		r.warnf(d, "skipped because the demo does not simulate workloadSelector")
+		return nil
+	}
+	r.skipOtherFields(d, "spec", spec, "host", "subsets", "exportTo", "trafficPolicy")
+	r.checkTrafficPolicy(d, "spec.trafficPolicy", spec.GetTrafficPolicy())
+	for i, subset := range spec.GetSubsets() {
+		r.checkTrafficPolicy(d, fmt.Sprintf("spec.subsets[%d].trafficPolicy", i), subset.GetTrafficPolicy())
+	}
+	r.mesh.DestinationRules = append(r.mesh.DestinationRules, DestinationRule{namespace, name, spec})
+	return nil
+}
+
+// checkTrafficPolicy warns about the settings that the demo does not simulate.
+func (r *reader) checkTrafficPolicy(d *document, path string, policy *networkingv1.TrafficPolicy) {
+	r.skipOtherFields(d, path, policy, "loadBalancer", "connectionPool", "outlierDetection", "tls", "portLevelSettings")
+	r.checkPolicySettings(d, path, policy)
+	for i, settings := range policy.GetPortLevelSettings() {
+		r.checkPolicySettings(d, fmt.Sprintf("%s.portLevelSettings[%d]", path, i), settings)
+	}
+}
+
+func (r *reader) checkPolicySettings(d *document, path string, s policySettings) {
+	balancer, pool := s.GetLoadBalancer(), s.GetConnectionPool()
+	r.skipOtherFields(d, path+".loadBalancer", balancer, "simple", "consistentHash")
+	if balancer.GetSimple() == networkingv1.LoadBalancerSettings_PASSTHROUGH {
+		r.skipField(d, path+".loadBalancer.simple")
+	}
+	r.skipOtherFields(d, path+".loadBalancer.consistentHash", balancer.GetConsistentHash(),
+		"httpHeaderName", "httpCookie", "useSourceIp", "httpQueryParameterName")
+	r.skipOtherFields(d, path+".connectionPool.tcp", pool.GetTcp(), "maxConnections", "connectTimeout")
+	r.skipOtherFields(d, path+".connectionPool.http", pool.GetHttp(),
+		"http1MaxPendingRequests", "http2MaxRequests", "maxRequestsPerConnection", "maxRetries", "idleTimeout")
+	r.skipOtherFields(d, path+".outlierDetection", s.GetOutlierDetection(),
+		"consecutive5xxErrors", "consecutiveGatewayErrors", "interval", "baseEjectionTime", "maxEjectionPercent", "minHealthPercent")
+	// HBONE already uses Istio's mutual TLS, so only TLS origination is missing.
+	if mode := s.GetTls().GetMode(); mode == networkingv1.ClientTLSSettings_SIMPLE || mode == networkingv1.ClientTLSSettings_MUTUAL {
+		r.skipField(d, path+".tls")
+	}
+}

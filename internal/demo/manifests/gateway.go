@@ -1,0 +1,55 @@
+package manifests
+
+import (
+	"errors"
+
+	"github.com/gowaypoint/gowaypoint/authz/istio"
+)
+
+const (
+	gatewayAPIGroup  = "gateway.networking.k8s.io"
+	waypointForLabel = "istio.io/waypoint-for"
+)
+
+type gatewaySpec struct {
+	GatewayClassName string `json:"gatewayClassName"`
+	Listeners        []struct {
+		Port     uint16 `json:"port"`
+		Protocol string `json:"protocol"`
+
+		_ struct{} `others:"name hostname tls allowedRoutes"`
+	} `json:"listeners"`
+
+	_ struct{} `others:"addresses infrastructure backendTLS tls allowedListeners defaultScope"`
+}
+
+var errNoWaypoint = errors.New("the demo requires a Gateway with gatewayClassName istio-waypoint")
+
+// handlesServices reports whether a Gateway with the given class and labels is
+// a waypoint for Services.
+func handlesServices(class string, labels map[string]string) bool {
+	g := istio.Gateway{Class: class, For: labels[waypointForLabel]}
+	return class == istio.WaypointClass && g.Takes("service")
+}
+
+// readGateway reads a Gateway. The first waypoint for Services becomes the
+// demo's waypoint, and all other Gateways are skipped.
+func (r *reader) readGateway(d *document) error {
+	var spec gatewaySpec
+	if err := d.DecodeSpec(&spec); err != nil {
+		return err
+	}
+	switch w := r.mesh.Waypoint; {
+	case spec.GatewayClassName != istio.WaypointClass:
+		r.warnf(d, "skipped because the demo does not simulate ingress or egress gateways")
+	case !handlesServices(spec.GatewayClassName, d.Labels):
+		r.warnf(d, "skipped because the demo only sends requests to Services, and %s is %q", waypointForLabel, d.Labels[waypointForLabel])
+	case w.Name != "":
+		r.warnf(d, "skipped because the demo runs only one waypoint, %s/%s", w.Namespace, w.Name)
+	case len(spec.Listeners) != 1 || spec.Listeners[0].Port != 15008 || spec.Listeners[0].Protocol != "HBONE":
+		return d.Errorf("spec.listeners", "a waypoint must have exactly one listener, with port 15008 and protocol HBONE")
+	default:
+		r.mesh.Waypoint = Waypoint{d.Namespace, d.Name}
+	}
+	return nil
+}

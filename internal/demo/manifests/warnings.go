@@ -1,0 +1,69 @@
+package manifests
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+)
+
+// warnings collects one warning per object, in the order of their first problem.
+type warnings struct {
+	objects  []string
+	problems map[string][]string
+}
+
+// add records a problem of the named object.
+func (w *warnings) add(object, format string, args ...any) {
+	if w.problems == nil {
+		w.problems = map[string][]string{}
+	}
+	if w.problems[object] == nil {
+		w.objects = append(w.objects, object)
+	}
+	if problem := fmt.Sprintf(format, args...); !slices.Contains(w.problems[object], problem) {
+		w.problems[object] = append(w.problems[object], problem)
+	}
+}
+
+// lines returns one line per object.
+func (w *warnings) lines() []string {
+	var lines []string
+	for _, object := range w.objects {
+		lines = append(lines, object+": "+strings.Join(w.problems[object], "; "))
+	}
+	return lines
+}
+
+// warnf records a warning about d.
+func (r *reader) warnf(d *document, format string, args ...any) {
+	r.warnings.add(d.String(), format, args...)
+}
+
+// skipField records that the demo ignores the field at path.
+func (r *reader) skipField(d *document, path string) {
+	r.warnf(d, "%s is skipped because the demo does not simulate it", path)
+}
+
+// skipOtherFields calls skipField for each field of m that is set and is not in
+// supported. The message m is at path in d.
+func (r *reader) skipOtherFields(d *document, path string, m proto.Message, supported ...string) {
+	for _, name := range otherFields(m, supported...) {
+		r.skipField(d, path+"."+name)
+	}
+}
+
+// otherFields returns the JSON names of the fields of m that are set and are not
+// in supported.
+func otherFields(m proto.Message, supported ...string) []string {
+	var names []string
+	message := m.ProtoReflect()
+	fields := message.Descriptor().Fields()
+	for i := range fields.Len() {
+		if f := fields.Get(i); message.Has(f) && !slices.Contains(supported, f.JSONName()) {
+			names = append(names, f.JSONName())
+		}
+	}
+	return names
+}
