@@ -63,7 +63,14 @@ func (c *client) tunnel(authority string) (net.Conn, error) {
 
 // http is an HTTP/1.1 client whose connections are tunnels to authority.
 func (c *client) http(authority string) *http.Client {
-	tr := &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) { return c.tunnel(authority) }, DisableCompression: true}
+	dial := func(context.Context, string, string) (net.Conn, error) {
+		conn, err := c.tunnel(authority)
+		if err != nil {
+			return nil, err
+		}
+		return ignoreWriteErrors{conn}, nil
+	}
+	tr := &http.Transport{DialContext: dial, DisableCompression: true}
 	c.m.t.Cleanup(tr.CloseIdleConnections)
 	return &http.Client{Transport: tr, Timeout: 10 * time.Second, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 }
@@ -88,4 +95,15 @@ func do(t *testing.T, c *http.Client, method, url, body string) (int, string) {
 	b, err := io.ReadAll(resp.Body)
 	testutil.NoError(t, err)
 	return resp.StatusCode, string(b)
+}
+
+// ignoreWriteErrors is a connection whose writes always succeed. If the proxy
+// responds during an upload and closes the connection, net/http returns either
+// the response or the write error, whichever it sees first. A connection that
+// really failed still fails the next read.
+type ignoreWriteErrors struct{ net.Conn }
+
+func (c ignoreWriteErrors) Write(b []byte) (int, error) {
+	_, _ = c.Conn.Write(b)
+	return len(b), nil
 }
