@@ -100,7 +100,7 @@ func (o *output) await(t *testing.T, text string) {
 func TestDemoReload(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"mesh.yaml", "policy.yaml"} {
-		b, err := os.ReadFile(filepath.Join("internal/demo/default", name))
+		b, err := os.ReadFile(filepath.Join("../demo/default", name))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -49,7 +49,7 @@ var (
 
 // Every command of the documents is run by a test. `waypoint demo` is run here, and the requests after it are sent to it.
 func TestCommandsOfDocuments(t *testing.T) {
-	policy, err := os.ReadFile("internal/demo/default/policy.yaml")
+	policy, err := os.ReadFile("../demo/default/policy.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -74,12 +74,12 @@ func (l *loaded) readers(where string) ([]string, error) {
 		kind, _, _ = strings.Cut(where, ".")
 	}
 	switch kind {
-	case "config", "program":
+	case "config", "compiled":
 		return []string{module + "waypoint/config"}, nil
 	case "route", "identity":
 		return l.closure(module + "waypoint/" + kind)
 	case "filter":
-		return l.closure(module + "waypoint/filter/" + name)
+		return l.closure(module + "waypoint/filters/" + name)
 	case "telemetry":
 		return l.closure(module + "telemetry/" + name)
 	}
