@@ -39,7 +39,7 @@ func TestWrongUse(t *testing.T) {
 		"nonsense":                     `unknown command "nonsense"`,
 		"--nope":                       `Run "waypoint --help" for usage`,
 		"demo --nope":                  `Run "waypoint demo --help" for usage`,
-		"demo extra":                   `Run "waypoint demo --help" for usage`,
+		"demo extra":                   `"extra" is not a manifest file`,
 		"demo --listen a:b":            `--listen: invalid address "a:b"`,
 		"demo --backend cart=x/y":      `--backend cart: invalid address "x/y"`,
 		"preflight a b":                `Run "waypoint preflight --help" for usage`,

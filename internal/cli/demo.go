@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"os"
 
 	"github.com/spf13/cobra"
 
@@ -47,6 +48,11 @@ the complete mesh.`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.Out, o.Paths = cmd.OutOrStdout(), append(o.Paths, args...)
+			for _, path := range args {
+				if _, err := os.Stat(path); err != nil {
+					return usageError{fmt.Errorf("the argument %q is not a manifest file or directory: %w", path, err)}
+				}
+			}
 			if o.Traffic && (once || begin != "") {
 				return usageError{errors.New("--traffic cannot be combined with --once or --init")}
 			}
