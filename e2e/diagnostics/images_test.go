@@ -1,6 +1,7 @@
 package diagnostics
 
 import (
+	"bufio"
 	"crypto/tls"
 	"io"
 	"net"
@@ -22,13 +23,16 @@ var images = map[string]fake.Image{
 		serveTLS(s.TLS.Certificates[0])(p, l)
 	},
 	// The kernel takes its connections, and nobody reads them.
-	"hangs":   func(*fake.Pod, net.Listener) {},
-	"alert":   answers("\x15\x03\x01\x00\x02\x02\x46"), // what a server of TLS says to a request
-	"closes":  answers(""),
-	"garbage": answers("this is no HTTP\r\n\r\n"),
-	"long":    answers("HTTP/1.1 200 OK\r\nx: " + strings.Repeat("y", 100<<10) + "\r\n\r\n"),
-	"old":     answers("HTTP/1.0 502 Bad Gateway\r\n\r\nit ends with the connection"),
-	"cut":     answers("HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\nhalf"),
+	"hangs":         func(*fake.Pod, net.Listener) {},
+	"alert":         answers("\x15\x03\x01\x00\x02\x02\x46"), // what a server of TLS says to a request
+	"closes":        answers(""),
+	"garbage":       answers("this is no HTTP\r\n\r\n"),
+	"long":          answers("HTTP/1.1 200 OK\r\nx: " + strings.Repeat("y", 100<<10) + "\r\n\r\n"),
+	"old":           answers("HTTP/1.0 502 Bad Gateway\r\n\r\nit ends with the connection"),
+	"twice-chunked": answers("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\ntransfer-encoding: chunked\r\n\r\n0\r\n\r\n"),
+	"one-request":   closeOnSecondRequest,
+	"endless":       respondAndWait("HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n3\r\nhi\n\r\n"),
+	"cut":           answers("HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\nhalf"),
 }
 
 func serveTLS(c tls.Certificate) fake.Image {
@@ -40,17 +44,50 @@ func serveTLS(c tls.Certificate) fake.Image {
 // answers reads a request, says something and leaves.
 func answers(text string) fake.Image {
 	return func(_ *fake.Pod, l net.Listener) {
-		for {
-			c, err := l.Accept()
-			if err != nil {
-				return
+		serveEach(l, func(c net.Conn) {
+			if _, err := c.Read(make([]byte, 4096)); err == nil {
+				_, _ = io.WriteString(c, text)
 			}
-			go func() {
-				defer func() { _ = c.Close() }()
-				if _, err := c.Read(make([]byte, 4096)); err == nil {
-					_, _ = io.WriteString(c, text)
-				}
-			}()
+		})
+	}
+}
+
+// closeOnSecondRequest responds to the first request on a connection and closes
+// the connection when the second one arrives, like a server whose keep-alive
+// timeout expires at that moment.
+func closeOnSecondRequest(_ *fake.Pod, l net.Listener) {
+	serveEach(l, func(c net.Conn) {
+		requests := bufio.NewReader(c)
+		if _, err := http.ReadRequest(requests); err == nil {
+			_, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")
+			_, _ = http.ReadRequest(requests)
 		}
+	})
+}
+
+// respondAndWait returns an application that sends text after a request and
+// then keeps the connection open.
+func respondAndWait(text string) fake.Image {
+	return func(_ *fake.Pod, l net.Listener) {
+		serveEach(l, func(c net.Conn) {
+			if _, err := c.Read(make([]byte, 4096)); err == nil {
+				_, _ = io.WriteString(c, text)
+				_, _ = io.Copy(io.Discard, c)
+			}
+		})
+	}
+}
+
+// serveEach calls serve for each connection of l, and then closes the connection.
+func serveEach(l net.Listener, serve func(net.Conn)) {
+	for {
+		c, err := l.Accept()
+		if err != nil {
+			return
+		}
+		go func() {
+			defer func() { _ = c.Close() }()
+			serve(c)
+		}()
 	}
 }

@@ -32,6 +32,14 @@ type row struct {
 	ask                    []string
 	cause, policy, problem string
 	reason, lookAt         string
+	// application is the status of a response that the application sent, for rows
+	// that are neither failures nor denials.
+	application string
+	// service, if set, is the Service that the client called, as NAME.NAMESPACE. The
+	// log, /top and /tap must all show the request under it.
+	service string
+	// backend and rewrittenPath are what /tap must show next to the request.
+	backend, rewrittenPath string
 }
 
 func readTable(t *testing.T, path string) (f table) {
@@ -82,18 +90,19 @@ func readRow(t *testing.T, block string) (r row) {
 		case set("ask", &ask):
 			r.ask = append(r.ask, ask)
 		case set("cause", &r.cause), set("policy", &r.policy), set("problem", &r.problem), set("reason", &r.reason), set("look at", &r.lookAt):
+		case set("application", &r.application), set("service", &r.service), set("backend", &r.backend), set("rewritten", &r.rewrittenPath):
 		case r.title == "":
 			r.title = strings.TrimSuffix(line, ".")
 		default:
 			t.Fatalf("%q says nothing in %q", line, block)
 		}
 	}
-	if r.reason == "" || r.cause+r.policy+r.problem == "" {
+	if r.reason == "" || r.cause+r.policy+r.problem+r.application == "" {
 		t.Fatalf("%q has no reason, or nothing that it is about", block)
 	}
 	return r
 }
 
 func (r *row) String() string {
-	return fmt.Sprintf("%s%s%s: %s", r.cause, r.policy, r.problem, r.title)
+	return fmt.Sprintf("%s: %s", r.cause+r.policy+r.problem+r.application, r.title)
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/internal/testutil"
 	"github.com/gowaypoint/gowaypoint/waypoint"
 	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 )
 
 func TestMain(m *testing.M) {
@@ -49,7 +50,8 @@ func TestTroubles(t *testing.T) {
 	for i := range 101 {
 		fmt.Fprintf(&many, " x-%d:y", i)
 	}
-	asks := strings.NewReplacer("{long}", strings.Repeat("y", 61<<10), "{many}", many.String())
+	asks := strings.NewReplacer("{long}", strings.Repeat("y", 61<<10), "{many}", many.String(),
+		"{other audience}", bearer(`"aud":"other"`), "{future}", bearer(`"aud":"shop","nbf":4102444800`))
 	for _, path := range files {
 		t.Run(strings.TrimSuffix(filepath.Base(path), ".txt"), func(t *testing.T) {
 			f, log := readTable(t, path), &lines{}
@@ -63,10 +65,14 @@ func TestTroubles(t *testing.T) {
 			}
 			for _, r := range f.rows {
 				t.Run(r.String(), func(t *testing.T) {
+					live := w.watch(t)
 					for _, line := range r.ask {
 						m.Do(t, asks.Replace(line))
 					}
 					fake.Eventually(t, "all agree", func() error { return w.agrees(&r) })
+					if r.service != "" {
+						w.checkAttribution(t, &r, live)
+					}
 				})
 			}
 		})
@@ -101,11 +107,21 @@ func (w *world) agrees(r *row) error {
 	case r.policy != "":
 		logged, series = " denied\" .* policy="+r.policy+" ", `waypoint_authz_decisions_total{policy="`+r.policy+`"`
 		shown = slices.ContainsFunc(top.Policies, func(p admin.TopPolicy) bool { return p.Policy == r.policy && p.Result == "denied" && p.Decisions > 0 })
+	case r.application != "":
+		logged, series = `application responded.* status=`+r.application+" ", "istio_requests_total{"
+		shown = slices.ContainsFunc(top.ApplicationResponses, func(c diagnosis.Count) bool { return says(c.Reason, c.LookAt) })
+		// Istio's metric has no response flag for a status that the application sent.
+		metrics = strings.Join(slices.DeleteFunc(strings.SplitAfter(metrics, "\n"), func(line string) bool {
+			return !strings.Contains(line, `response_code="`+r.application+`"`) || !strings.Contains(line, `response_flags="-"`)
+		}), "")
 	default:
 		logged, series = "problem="+r.problem+" ", `waypoint_problems{problem="`+r.problem+`"}`
 		for _, p := range top.Problems {
 			shown = shown || string(p.Kind) == r.problem && says(p.Reason, p.LookAt)
 		}
+	}
+	if r.service != "" && r.policy == "" {
+		logged += ".*service=" + r.service + "."
 	}
 	if !w.log.has(append(strings.Split(logged, ".*"), r.reason, r.lookAt)...) {
 		return fmt.Errorf("the log has no %s with reason %q and %q:\n%s", logged, r.reason, r.lookAt, w.log)

@@ -37,6 +37,7 @@ import (
 //	body="TEXT"     a body
 //	repeat=N        repeats the body N times
 //	unsized         sends the body without a content-length header
+//	unfinished      sends the body but never ends it; requires patience
 //	patience=1s     the client gives up after that; the outcome is gave-up
 //	new             a connection of its own
 //	meanwhile       repeats the request on a separate client until the fixture ends

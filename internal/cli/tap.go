@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"net/url"
 	"strconv"
 	"time"
@@ -118,7 +119,14 @@ func tapText(l *admin.TapLine) string {
 			result += " by policy " + r.Policy
 		}
 	}
-	text := fmt.Sprintf("%s %s %s:%d%s from %s: %s in %s", r.At.Local().Format(time.TimeOnly), cmp.Or(r.Method, "TCP"), r.Service, r.Port, r.Path, r.Client, result,
+	if r.RespondedBy == "application" && r.Status >= http.StatusBadRequest && r.Reason == "" {
+		result += " from the application"
+	}
+	target := fmt.Sprintf("%s:%d%s", r.Service, r.Port, r.Path)
+	if to := r.Backend + r.RewrittenPath; to != "" {
+		target += " (sent to " + to + ")"
+	}
+	text := fmt.Sprintf("%s %s %s from %s: %s in %s", r.At.Local().Format(time.TimeOnly), cmp.Or(r.Method, "TCP"), target, r.Client, result,
 		time.Duration(r.Millis*float64(time.Millisecond)).Round(100*time.Microsecond))
 	if r.Reason != "" {
 		text += ": " + r.Reason

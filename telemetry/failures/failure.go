@@ -35,6 +35,18 @@ type Failure struct {
 	// Sent tells that the endpoint had the request, and Begun that its answer had begun.
 	Sent  bool `json:"sent,omitempty"`
 	Begun bool `json:"begun,omitempty"`
+	// Phase is where a request that timed out spent most of its time. It is empty if
+	// the proxy was mostly waiting for the endpoint.
+	Phase Phase `json:"phase,omitempty"`
+	// ReusedConnection reports that the endpoint closed an idle keep-alive connection
+	// just as the proxy sent the request on it.
+	ReusedConnection bool `json:"reused_connection,omitempty"`
+	// RedirectLoop reports that the response redirects to a URL that is redirected
+	// again, without end.
+	RedirectLoop bool `json:"redirect_loop,omitempty"`
+	// RewrittenPath is the path that the endpoint received, without the query, if a
+	// route rewrote it.
+	RewrittenPath string `json:"rewritten_path,omitempty"`
 	// Status is what a rule or the application answered.
 	Status int `json:"status,omitempty"`
 	// Protocol is what the waypoint speaks to the endpoint, "HTTP/1.1" or "HTTP/2", if the endpoint has never answered in it. Speaks is what it speaks
@@ -48,6 +60,16 @@ type Failure struct {
 	// Has is what is there instead of what was asked for: ports, paths of rules. [Clean] has cut each.
 	Has []string `json:"has,omitempty"`
 }
+
+// A Phase is a part of a request's duration that is not the endpoint's fault.
+type Phase string
+
+// The values of [Failure.Phase].
+const (
+	PhaseFaultDelay    Phase = "fault_delay"    // a VirtualService injected a delay
+	PhaseBeforeSending Phase = "before_sending" // filters ran, or the proxy was connecting
+	PhaseUpload        Phase = "upload"         // the client was sending the request body
+)
 
 // Object is an object of Kubernetes or Istio.
 type Object struct {

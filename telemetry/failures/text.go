@@ -21,6 +21,9 @@ func (f *Failure) LookAt() string {
 
 // text is what the log, spans and pages say. docs/guides/troubleshooting.md explains it, and tests compare the two.
 func (f *Failure) text() (reason, lookAt string) {
+	if f.Phase != "" {
+		return f.describePhase()
+	}
 	switch f.Cause.stage() {
 	case atClient:
 		return f.ofClient()
@@ -36,6 +39,25 @@ func (f *Failure) text() (reason, lookAt string) {
 		return f.ofAnswer()
 	}
 	return "the waypoint generated the response: " + f.said("no details"), "Check the response code details in the access log."
+}
+
+// describePhase returns the reason and the hint for a request that timed out in
+// f.Phase.
+func (f *Failure) describePhase() (reason, lookAt string) {
+	event := fmt.Sprintf("the client disconnected after %s", round(f.After))
+	if f.Limit > 0 {
+		event = "the request did not complete" + f.within() + f.setting()
+	}
+	switch f.Phase {
+	case PhaseFaultDelay:
+		return fmt.Sprintf("%s; most of that time was a delay injected by %s", event, f.or("a route rule", f.rule())),
+			fmt.Sprintf("Check fault.delay in %s.", f.or("the VirtualService", f.rule()))
+	case PhaseUpload:
+		return event + "; for most of that time, the client was still sending the request body",
+			"Check the client's upload speed, the size of the body, and the client's timeout."
+	}
+	return fmt.Sprintf("%s; most of that time passed before the request was sent to %s", event, f.Endpoint),
+		"Check the services that the waypoint calls first (external authorization, rate limiting and JWKS endpoints), and the time to connect to the endpoint."
 }
 
 func (f *Failure) ofClient() (reason, lookAt string) {
@@ -113,6 +135,10 @@ func (f *Failure) ofRule() (reason, lookAt string) {
 	case NoMatch:
 		return fmt.Sprintf("a rule of %s matches the request path, but not the method, headers or query parameters", route),
 			fmt.Sprintf("Compare the request with the match conditions in %s.", route)
+	}
+	if f.RedirectLoop {
+		return route + " redirects the request in a loop",
+			fmt.Sprintf("Check the redirect in %s. Its target must not match a rule that redirects again.", route)
 	}
 	if f.Rule.Kind != virtualService && f.Rule.Kind != "" && f.Status == 500 {
 		return route + " has no backend for the request", fmt.Sprintf("Check the backendRefs and their weights in %s.", route)
@@ -226,6 +252,11 @@ func (f *Failure) ofAnswer() (reason, lookAt string) {
 		if f.Session {
 			return fmt.Sprintf("%s reset the connection after %s", endpoint, round(f.After)), f.checkCrash()
 		}
+		if f.ReusedConnection {
+			return fmt.Sprintf("%s closed a keep-alive connection just as the waypoint reused it", endpoint),
+				fmt.Sprintf("Set connectionPool.http.idleTimeout in %s below the application's keep-alive timeout. If the restart count of %s is rising, the application is crashing instead.",
+					f.pool(), endpoint.name())
+		}
 		lookAt = f.checkCrash()
 		if f.Protocol != "" {
 			lookAt += fmt.Sprintf(" It has never responded to this waypoint, so also check that it serves %s, as declared by %s.", f.Protocol, f.portName())
@@ -237,7 +268,12 @@ func (f *Failure) ofAnswer() (reason, lookAt string) {
 		return fmt.Sprintf("invalid HTTP response from %s: %s", endpoint, f.said("no details")),
 			fmt.Sprintf("Check that the port serves HTTP. Also check the port's name and appProtocol in %s, and %s.", f.Service.name(), logs)
 	}
-	return fmt.Sprintf("the application in %s responded with %s", endpoint, f.answer()), fmt.Sprintf("Check %s.", logs)
+	reason = fmt.Sprintf("the application in %s responded with %s", endpoint, f.answer())
+	if rule := f.or("the route", f.rule()); f.RewrittenPath != "" && f.Status == 404 {
+		return fmt.Sprintf("%s after %s rewrote the path to %s", reason, rule, f.RewrittenPath),
+			fmt.Sprintf("Check the rewrite in %s, and the paths that the application serves.", rule)
+	}
+	return reason, fmt.Sprintf("Check %s.", logs)
 }
 
 // checkCrash returns the hint for an application that may have exited.

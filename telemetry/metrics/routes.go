@@ -5,7 +5,6 @@ import (
 	"maps"
 	"math/bits"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,22 +20,26 @@ import (
 type Routes struct {
 	on atomic.Bool
 
-	mu    sync.RWMutex
-	by    map[RouteKey]*routeCounts
-	off   *time.Timer
-	since time.Time
+	mu      sync.RWMutex
+	by      map[RouteKey]*routeCounts
+	callers map[CallerKey]*callerCounters
+	off     *time.Timer
+	since   time.Time
 }
 
-// RouteKey is where requests went: the destination service with the port that the client asked for, and the route's name. TCP sessions
-// have the route "tcp".
+// A RouteKey identifies a route of a Service. Service and Port are those that the
+// client called. TCP sessions have the route "tcp".
 type RouteKey struct {
 	Service string `json:"service"`
 	Port    uint16 `json:"port"`
 	Route   string `json:"route"`
+	// Backend is the Service that the route sent the requests to, if that is a
+	// different one.
+	Backend string `json:"backend,omitempty"`
 }
 
-// RouteCounts are the requests of one route since the counting began. A denied one is no error: that is an answer 5xx, none at all, or
-// a gRPC status that says as much.
+// RouteCounts are the requests of one route since counting began. Errors are
+// those for which [telemetry.Record.Failed] is true; a denial is not an error.
 type RouteCounts struct {
 	RouteKey
 	Requests uint64 `json:"requests"`
@@ -61,7 +64,7 @@ const (
 	// watched is how long one look keeps the counting on.
 	watched = 30 * time.Second
 	// maxRoutes bounds what is kept; others are counted together.
-	maxRoutes = 500
+	maxRoutes = 2000
 
 	// A power of two is divided into eight, so a quantile is right within an eighth.
 	perOctave       = 8
@@ -74,6 +77,7 @@ func (t *Routes) On() bool { return t != nil && t.on.Load() }
 // Observe counts one finished request, or TCP session.
 func (t *Routes) Observe(r *telemetry.Record) {
 	k := routeKey(r)
+	t.observeCaller(r, k.Service)
 	t.mu.RLock()
 	c := t.by[k]
 	t.mu.RUnlock()
@@ -84,10 +88,10 @@ func (t *Routes) Observe(r *telemetry.Record) {
 	}
 	c.requests.Add(1)
 	switch {
-	case r.Authz.Verdict != nil && !r.Authz.Allowed:
+	case r.Denied():
 		c.denied.Add(1)
 		return
-	case failed(r):
+	case r.Failed():
 		c.errors.Add(1)
 	}
 	d, _ := r.Duration.Get()
@@ -110,32 +114,11 @@ func (t *Routes) add(k RouteKey) *routeCounts {
 }
 
 func routeKey(r *telemetry.Record) RouteKey {
-	k := RouteKey{Port: r.DownstreamLocal.Port(), Route: cmp.Or(r.RouteName, "-")}
+	k := RouteKey{Service: r.CalledService(), Backend: r.BackendService(), Port: r.DownstreamLocal.Port(), Route: cmp.Or(r.RouteName, "-")}
 	if r.Protocol == "" {
 		k.Route = "tcp"
 	}
-	switch {
-	case r.Service != nil:
-		k.Service = r.Service.Host
-	case r.FilterChain != "": // inbound-vip|9000|tcp|shop.default.svc.cluster.local
-		k.Service = r.FilterChain[strings.LastIndexByte(r.FilterChain, '|')+1:]
-	default:
-		k.Service = r.DownstreamLocal.Addr().String()
-	}
 	return k
-}
-
-func failed(r *telemetry.Record) bool {
-	if r.Protocol == "" {
-		return r.Flags != 0
-	}
-	if code, ok := r.GRPCStatus.Code(); ok && r.GRPC {
-		switch code {
-		case 2, 4, 8, 13, 14, 15: // unknown, deadline exceeded, resource exhausted, internal, unavailable, data loss
-			return true
-		}
-	}
-	return r.ResponseCode == 0 || r.ResponseCode >= 500
 }
 
 // durationBucket is the bucket of a duration: exact below eight microseconds, then eight for each power of two.
@@ -164,6 +147,7 @@ func (t *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 	t.mu.Lock()
 	if t.by == nil {
 		t.by, t.since = map[RouteKey]*routeCounts{}, time.Now()
+		t.callers = map[CallerKey]*callerCounters{}
 		t.off = time.AfterFunc(watched, t.stop)
 		t.on.Store(true)
 	} else {
@@ -183,7 +167,7 @@ func (t *Routes) Snapshot() (counts []RouteCounts, since time.Time) {
 		counts = append(counts, r)
 	}
 	slices.SortFunc(counts, func(a, b RouteCounts) int {
-		return cmp.Or(cmp.Compare(b.Requests, a.Requests), cmp.Compare(a.Service, b.Service), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Route, b.Route))
+		return cmp.Or(cmp.Compare(b.Requests, a.Requests), cmp.Compare(a.Service, b.Service), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Route, b.Route), cmp.Compare(a.Backend, b.Backend))
 	})
 	return counts, since
 }
@@ -193,5 +177,5 @@ func (t *Routes) stop() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.on.Store(false)
-	t.by = nil
+	t.by, t.callers = nil, nil
 }

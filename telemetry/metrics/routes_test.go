@@ -53,7 +53,7 @@ func TestRoutes(t *testing.T) {
 	if time.Since(since) > time.Minute {
 		t.Errorf("since %v", since)
 	}
-	want := "[{{cart.shop.svc.cluster.local 80 cart.0} 5 2 1 [{103 2} {1023 2}]} {{db.shop.svc.cluster.local 9000 tcp} 1 0 0 [{0 1}]}]"
+	want := "[{{cart.shop.svc.cluster.local 80 cart.0 } 5 2 1 [{103 2} {1023 2}]} {{db.shop.svc.cluster.local 9000 tcp } 1 0 0 [{0 1}]}]"
 	if fmt.Sprint(got) != want {
 		t.Errorf("got  %v\nwant %v", got, want)
 	}
@@ -70,5 +70,27 @@ func TestRoutes(t *testing.T) {
 	}
 	if got, _ := r.Snapshot(); len(got) != maxRoutes+1 || got[0].Route != "other" || got[0].Requests != maxRoutes {
 		t.Errorf("%d routes, first %v", len(got), got[0])
+	}
+}
+
+func TestRoutesCountUnderTheCalledService(t *testing.T) {
+	var r Routes
+	r.Snapshot()
+	defer r.stop()
+	record := telemetry.Record{
+		FilterChain: "inbound-vip|80|http|payments", Service: &telemetry.Service{Host: "canary"},
+		PeerPrincipal: "web", Protocol: "HTTP/1.1", ResponseCode: 503,
+	}
+	r.Observe(&record)
+	record.ResponseCode, record.Authz.Verdict = 403, &telemetry.Verdict{Policy: "shop/deny"}
+	r.Observe(&record)
+
+	routes, _ := r.Snapshot()
+	if want := (RouteKey{Service: "payments", Route: "-", Backend: "canary"}); len(routes) != 1 || routes[0].RouteKey != want {
+		t.Errorf("routes = %+v, want only %+v", routes, want)
+	}
+	want := CallerCounts{CallerKey{"web", "payments"}, 2, 1, 1, "shop/deny"}
+	if got := r.Callers(); len(got) != 1 || got[0] != want {
+		t.Errorf("callers = %+v, want only %+v", got, want)
 	}
 }

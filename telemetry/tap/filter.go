@@ -10,9 +10,10 @@ import (
 
 // Filter says which requests somebody wants to see. A field that is empty lets all through.
 type Filter struct {
-	// Service is part of the destination's host name, and Client part of the client's identity or address.
+	// Service is a substring of the host name of the called Service or of its
+	// backend. Client is a substring of the client's identity or address.
 	Service, Client string
-	// Path is what the path begins with.
+	// Path is a prefix of the original or the rewritten path.
 	Path string
 	// Status is a status such as 503, a class such as 5xx, "denied" for what policy refused, or "failed" for all that was no success.
 	Status string
@@ -38,7 +39,8 @@ const (
 
 // Match tells whether the request is one of those.
 func (f Filter) Match(r *telemetry.Record) bool {
-	return contains(service(r), f.Service) && strings.HasPrefix(r.Path, f.Path) &&
+	return (contains(r.CalledService(), f.Service) || contains(r.BackendService(), f.Service)) &&
+		(strings.HasPrefix(r.Path, f.Path) || strings.HasPrefix(r.OriginalPath(), f.Path)) &&
 		(contains(r.PeerPrincipal, f.Client) || contains(r.DownstreamRemote.Addr().String(), f.Client)) && f.status(r) &&
 		(f.Cause == "" || r.Failure != nil && r.Failure.Cause.String() == f.Cause)
 }
@@ -55,7 +57,7 @@ func (f Filter) status(r *telemetry.Record) bool {
 	case denied:
 		return refused
 	case failed:
-		return refused || r.Flags != 0 || r.ResponseCode >= 400 || r.Protocol != "" && r.ResponseCode == 0
+		return refused || r.Failure != nil || r.Flags != 0 || r.ResponseCode >= 400 || r.Protocol != "" && r.ResponseCode == 0
 	}
 	code := strconv.Itoa(r.ResponseCode)
 	class, all := strings.CutSuffix(strings.ToLower(f.Status), "xx")

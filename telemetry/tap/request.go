@@ -1,7 +1,6 @@
 package tap
 
 import (
-	"strings"
 	"time"
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
@@ -17,10 +16,17 @@ type Request struct {
 	Protocol string `json:"protocol,omitempty"`
 	// Client is its identity, or its address if it has none.
 	Client string `json:"client"`
-	// Service is the destination's host name, with the port that the client asked for.
+	// Service and Port are those that the client called.
 	Service string `json:"service"`
 	Port    uint16 `json:"port"`
 	Route   string `json:"route,omitempty"`
+	// Backend is the Service that the route sent the request to, and RewrittenPath
+	// is the path that it sent. Each is empty if the route did not change it.
+	Backend       string `json:"backend,omitempty"`
+	RewrittenPath string `json:"rewritten_path,omitempty"`
+	// RespondedBy is "application" or "waypoint". It is empty if there was no HTTP
+	// response.
+	RespondedBy string `json:"responded_by,omitempty"`
 	// Endpoint is the last one that was tried.
 	Endpoint string `json:"endpoint,omitempty"`
 	// Status is 0 where none was sent; GRPCStatus is absent where there is none.
@@ -46,10 +52,19 @@ type Request struct {
 func newRequest(r *telemetry.Record) *Request {
 	took, _ := r.Duration.Get()
 	out := &Request{
-		At: r.Start, Method: text(r.Method), Path: text(r.Path), Host: text(r.Authority), Protocol: string(r.Protocol),
-		Client: text(r.PeerPrincipal), Service: text(service(r)), Port: r.DownstreamLocal.Port(), Route: text(r.RouteName),
+		At: r.Start, Method: text(r.Method), Path: text(r.OriginalPath()), Host: text(r.Authority), Protocol: string(r.Protocol),
+		Client: text(r.PeerPrincipal), Service: text(r.CalledService()), Backend: text(r.BackendService()), Port: r.DownstreamLocal.Port(), Route: text(r.RouteName),
 		Endpoint: text(r.UpstreamHost), Status: r.ResponseCode, Millis: float64(took.Microseconds()) / 1000,
 		Received: r.BytesReceived, Sent: r.BytesSent, ID: text(r.RequestID), Trace: text(r.TraceID),
+	}
+	if r.Path != r.OriginalPath() {
+		out.RewrittenPath = text(r.Path)
+	}
+	if r.ResponseCode != 0 {
+		out.RespondedBy = "waypoint"
+		if r.FromApplication() {
+			out.RespondedBy = "application"
+		}
 	}
 	if out.Client == "" {
 		out.Client = r.DownstreamRemote.Addr().String()
@@ -70,15 +85,4 @@ func newRequest(r *telemetry.Record) *Request {
 		out.Cause, out.Reason, out.LookAt = f.Cause.String(), f.Reason(), f.LookAt()
 	}
 	return out
-}
-
-// service is the destination's host name: of the cluster, else of the chain (inbound-vip|80|http|cart.shop.svc.cluster.local), else the address.
-func service(r *telemetry.Record) string {
-	switch {
-	case r.Service != nil:
-		return r.Service.Host
-	case r.FilterChain != "":
-		return r.FilterChain[strings.LastIndexByte(r.FilterChain, '|')+1:]
-	}
-	return r.DownstreamLocal.Addr().String()
 }

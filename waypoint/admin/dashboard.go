@@ -59,6 +59,7 @@ func Dashboard(replicas Replicas) http.Handler {
 	pages := []page{
 		{"/census", "report of unsupported configuration (?format=json)", false, d.census},
 		{"/certs", "certificates of all replicas", false, d.certs},
+		{"/history", "request rate, errors and P99 latency of the last 15 minutes (?host=, repeatable)", false, d.serveHistory},
 		{"/services", "services with their endpoints, policies and routes (?host= selects one)", false, d.services},
 		{"/stats/prometheus", "metrics of all replicas, with a replica label (?filter=)", false, d.metrics},
 		{"/tap", "live stream of completed requests as JSON lines", false, d.tap},

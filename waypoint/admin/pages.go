@@ -40,6 +40,7 @@ func (s *Server) pages() []page {
 		{"/healthcheck/ok", "undo /healthcheck/fail", true, s.healthcheck(true)},
 		{"/heapprofiler", "not supported; use /debug/pprof/heap", true, noProfiler},
 		{"/help", "list of admin endpoints", false, s.helpPage},
+		{"/history", "request rate, errors and P99 latency of the last 15 minutes (?host=, repeatable)", false, s.serveHistory},
 		{"/hot_restart_version", "always the same value, because hot restart is not supported", false, fixed(http.StatusOK, plainText, hotRestart+"\n")},
 		{"/init_dump", "resources that startup is still waiting for", false, s.initDumpPage},
 		{"/listeners", "bound listeners (?format=json)", false, s.listenersPage},

@@ -11,6 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/config"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
+	"github.com/gowaypoint/gowaypoint/waypoint/history"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
@@ -35,6 +36,8 @@ type Proxy interface {
 	Problems() *problems.List
 	Failures() *diagnosis.Log
 	Tap() *tap.Tap
+	// History returns the recent traffic of each Service.
+	History() *history.Recorder
 	// Workloads is the number of workloads known (WDS).
 	Workloads() int
 	// Connections counts the connections of the HBONE port.

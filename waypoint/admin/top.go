@@ -19,6 +19,11 @@ type Top struct {
 	Since    time.Time             `json:"since"`
 	Routes   []metrics.RouteCounts `json:"routes"`
 	Policies []TopPolicy           `json:"policies"`
+	// Callers are the counts by caller and Service, for the same period as Routes.
+	Callers []metrics.CallerCounts `json:"callers,omitempty"`
+	// ApplicationResponses count the 404 and 429 responses that came from
+	// applications. They are not failures.
+	ApplicationResponses []diagnosis.Count `json:"application_responses,omitempty"`
 	// Failures are requests and TCP sessions that failed, by cause and by where they were to go, the latest first.
 	Failures []diagnosis.Count `json:"failures"`
 	// Causes say in a few words what each cause among Failures is.
@@ -65,6 +70,7 @@ func (s *Server) topPage(w http.ResponseWriter, _ *http.Request) {
 		t.Control.Error = now.LastError
 	}
 	t.Routes, t.Since = s.src.Registry().Routes.Snapshot()
+	t.Callers, t.ApplicationResponses = s.src.Registry().Routes.Callers(), s.src.Failures().ApplicationResponses()
 	if t.Routes == nil {
 		t.Routes = []metrics.RouteCounts{}
 	}

@@ -41,6 +41,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/eventlog"
 	_ "github.com/gowaypoint/gowaypoint/waypoint/filters/builtin" // the messages of filters, as the program links them
+	"github.com/gowaypoint/gowaypoint/waypoint/history"
 	"github.com/gowaypoint/gowaypoint/waypoint/identity"
 	"github.com/gowaypoint/gowaypoint/waypoint/problems"
 	"github.com/gowaypoint/gowaypoint/xdsclient"
@@ -381,3 +382,5 @@ func coldCluster() *clusterv3.Cluster {
 		}},
 	}
 }
+
+func (w *world) History() *history.Recorder { return &history.Recorder{} }

@@ -8,6 +8,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/telemetry/tracing"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
+	"github.com/gowaypoint/gowaypoint/waypoint/history"
 	"github.com/gowaypoint/gowaypoint/waypoint/localreply"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
@@ -101,6 +102,9 @@ type Chain struct {
 	HTTP    *HTTP
 	TCP     *TCP
 	Refused error
+	// History is a cache that requests update atomically. It is the only field that
+	// changes after compilation.
+	History history.Handle
 }
 
 // HTTP is an http_connection_manager.

@@ -15,6 +15,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/compiled"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
+	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
 
@@ -38,6 +39,13 @@ type Case struct {
 	// Cluster is where it was to go, and Host the endpoint of the last attempt. nil: it did not come that far.
 	Cluster *cluster.Cluster
 	Host    *cluster.Host
+	// AwaitingUpload reports that the proxy was waiting for more of the request body.
+	AwaitingUpload bool
+	// ReusedConnection reports that the last attempt used a pooled connection, which
+	// closed before any response data arrived.
+	ReusedConnection bool
+	// RedirectLoop reports that the response is a redirect that never ends.
+	RedirectLoop bool
 	// Tunnel is where the client wanted to go, and Dispatch what looked for a service there.
 	Tunnel   netip.AddrPort
 	Dispatch *compiled.Dispatch
@@ -87,8 +95,18 @@ func (c *Case) Failure() *failures.Failure {
 		c.connection(f)
 	case failures.EndpointReset, failures.BadAnswer, failures.WrongProtocol:
 		c.protocol(f)
+		f.ReusedConnection = f.Cause == failures.EndpointReset && c.isKeepAliveRace(f)
+	case failures.NoAnswer, failures.IdleTimeout, failures.DurationLimit:
+		if c.Setting != recheck.DrainSetting {
+			c.attributeTime(f)
+		}
+	case failures.ConfiguredAnswer:
+		f.RedirectLoop = c.RedirectLoop
 	case failures.EndpointError:
 		f.Status = r.ResponseCode
+		if path, _, _ := strings.Cut(r.Path, "?"); r.Path != r.OriginalPath() {
+			f.RewrittenPath = failures.Clean(path)
+		}
 		if code, ok := r.GRPCStatus.Code(); ok && r.ResponseCode < 500 {
 			f.Said = failures.Clean("gRPC status " + strconv.Itoa(code) + " " + r.GRPCMessage)
 		}

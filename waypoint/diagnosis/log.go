@@ -48,7 +48,13 @@ func (l *Log) Diagnose(c *Case) {
 func (l *Log) Tell(r *telemetry.Record, f *failures.Failure) {
 	l.counts[f.Cause].Add(1)
 	reason := eventlog.Reason(f.Said) + uint64(max(f.Status, 0)) //nolint:gosec // not negative
-	k := eventlog.Kind{What: f.Cause.String(), Where: cmp.Or(r.UpstreamCluster, r.FilterChain), Route: r.RouteName, Reason: reason}
+	if f.Phase != "" {
+		reason += eventlog.Reason(string(f.Phase))
+	}
+	if f.ReusedConnection {
+		reason++
+	}
+	k := eventlog.Kind{What: f.Cause.String(), Where: cmp.Or(r.UpstreamCluster, r.FilterChain), Chain: r.FilterChain, Route: r.RouteName, Reason: reason}
 	if example := l.events.Count(k); example != nil {
 		example.Show(newLine(r, f))
 	}
@@ -86,8 +92,11 @@ type Line struct {
 	Source  string         `json:"source,omitempty"`
 	Status  int            `json:"status,omitempty"`
 	// Flags are the response flags in words: "no healthy upstream (UH)".
-	Flags    string `json:"flags,omitempty"`
+	Flags string `json:"flags,omitempty"`
+	// Service is the one that the client called. Backend is set if a route sent the
+	// request to a different Service.
 	Service  string `json:"service,omitempty"`
+	Backend  string `json:"backend,omitempty"`
 	Route    string `json:"route,omitempty"`
 	Cluster  string `json:"cluster,omitempty"`
 	Endpoint string `json:"endpoint,omitempty"`
@@ -101,15 +110,14 @@ func newLine(r *telemetry.Record, f *failures.Failure) *Line {
 		Status: r.ResponseCode, Flags: r.Flags.Words(), Service: f.Service.Host, Route: r.RouteName, Cluster: r.UpstreamCluster,
 		RequestID: failures.Clean(r.RequestID),
 	}
+	if called := parseCluster(r.FilterChain).host; called != "" && called != l.Service {
+		l.Service, l.Backend = called, l.Service
+	}
 	if f.Cause == failures.NoService {
 		l.Cluster = "" // that where services are looked for
 	}
 	if r.Method != "" {
-		path := r.Path
-		if original, ok := r.RequestHeader("x-envoy-original-path"); ok { // only the proxy sets it
-			path = original
-		}
-		path, _, _ = strings.Cut(path, "?") // a query may have secrets
+		path, _, _ := strings.Cut(r.OriginalPath(), "?") // a query may have secrets
 		l.Request = failures.Clean(strings.TrimSuffix(r.Method+" "+path, " "))
 	}
 	if l.Source == "" && r.DownstreamRemote.IsValid() {
@@ -147,6 +155,7 @@ func (l *Line) Line() (level slog.Level, message string, attrs []slog.Attr) {
 	add("look_at", l.LookAt)
 	add("flags", l.Flags)
 	add("service", l.Service)
+	add("backend", l.Backend)
 	add("route", l.Route)
 	add("cluster", l.Cluster)
 	add("endpoint", l.Endpoint)

@@ -29,10 +29,12 @@ const (
 	forgetAfter = time.Hour
 )
 
-// Kind is what is counted together. No client may be able to make up a value of its first three fields.
+// A Kind groups the events that are counted together. Reason is the only field
+// that may depend on text that a client chooses.
 type Kind struct {
 	What   string // the cause of a failure, or the policy
 	Where  string // a cluster, a filter chain, or a client's identity
+	Chain  string // the filter chain, which separates Services
 	Route  string
 	Reason uint64 // of [Reason]; 0: there is one reason only
 }

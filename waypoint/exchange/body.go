@@ -38,9 +38,12 @@ type requestBody struct {
 	mayRetry bool        // set when the pump starts, because a 1xx response changes the retry policy
 	whole    atomic.Bool // the pump has kept the whole body, but may still be sending it
 	done     chan struct{}
-	refused  bool        // there was no memory for what a filter wanted
-	answered atomic.Bool // the response has begun, so there will be no retry
-	copies   []*bodyCopy // of requests that are mirrored while the body is still coming
+	refused  bool // there was no memory for what a filter wanted
+	// writeFailed is set if a write to sink failed, as a blocked write does when the
+	// request ends. It is guarded by mu.
+	writeFailed bool
+	answered    atomic.Bool // the response has begun, so there will be no retry
+	copies      []*bodyCopy // of requests that are mirrored while the body is still coming
 
 	broken atomic.Pointer[filter.Reply] // the answer to a body that breaks the rules, of its protocol or of a filter; nil: it does not, so far
 
@@ -53,7 +56,7 @@ func (b *requestBody) release() {
 	if b.pumped {
 		b.whole.Store(false)
 		b.answered.Store(false)
-		b.mayRetry = false
+		b.mayRetry, b.writeFailed = false, false
 	}
 	b.none, b.tooLong, b.pumped, b.done, b.sink, b.refused = false, false, false, nil, nil, false
 	if b.broken.Load() != nil { // a store costs more than a look
@@ -280,7 +283,7 @@ func (b *requestBody) write(p message.Piece, end bool) {
 		}
 	}
 	if err != nil {
-		b.sink = nil
+		b.sink, b.writeFailed = nil, true
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/cluster"
 	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
+	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
 	"github.com/gowaypoint/gowaypoint/waypoint/route"
 )
@@ -24,6 +25,9 @@ type trouble struct {
 	host    *cluster.Host // that could not be connected to, or gave no answer
 	timeout *ending       // that has passed
 	limit   string        // of a connection pool, that was reached
+
+	reusedConnection bool // see [diagnosis.Case]
+	redirectLoop     bool
 }
 
 // noteTrouble notes what an answer of our own says of the request, if it is an error: a rule may answer with any status itself.
@@ -56,6 +60,7 @@ func (e *exchange) diagnose() {
 	}
 	c := diagnosis.Case{
 		Cause: t.cause, Record: r, Status: t.status, Said: t.said, Err: t.err, Request: &e.req, Routes: e.http.Routes, Route: e.route, Cluster: e.cluster, Host: t.host,
+		AwaitingUpload: e.isAwaitingUpload(), ReusedConnection: t.reusedConnection, RedirectLoop: t.redirectLoop,
 	}
 	if t.cause == failures.NoService {
 		c.Tunnel, _ = netip.ParseAddrPort(e.req.Authority)
@@ -63,6 +68,26 @@ func (e *exchange) diagnose() {
 	}
 	c.Limit, c.Setting = e.exceeded()
 	e.env.Failures.Diagnose(&c)
+}
+
+// isAwaitingUpload reports whether the request ended while the proxy was waiting
+// for more of its body, and not for the endpoint to accept the data.
+func (e *exchange) isAwaitingUpload() bool {
+	if e.noBody || e.sentAfter() > 0 || e.req.Upgrade != "" || e.req.Fields.Has(header.Expect) && e.rec.BytesReceived == 0 {
+		return false
+	}
+	e.body.mu.Lock()
+	defer e.body.mu.Unlock()
+	return !e.body.writeFailed && (e.body.pumped || e.rec.UpstreamHost == "" && e.rec.BytesReceived > 0)
+}
+
+// checkRedirectLoop records a failure if the redirect with the given status leads
+// to an endless series of redirects.
+func (e *exchange) checkRedirectLoop(status int) {
+	if e.http.Routes.RedirectsForever(&route.Request{Head: &e.req, Metadata: e.x.Metadata.Get, ClientCert: e.x.Conn.TLS}) {
+		t := e.more()
+		t.cause, t.status, t.redirectLoop = failures.ConfiguredAnswer, status, true
+	}
 }
 
 // exceeded is how long the timeout was that has passed, and which setting that or another limit is.

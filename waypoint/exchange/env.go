@@ -14,6 +14,7 @@ import (
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/h2"
 	"github.com/gowaypoint/gowaypoint/waypoint/hbone"
+	"github.com/gowaypoint/gowaypoint/waypoint/history"
 	"github.com/gowaypoint/gowaypoint/waypoint/memory"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
 	"github.com/gowaypoint/gowaypoint/waypoint/recheck"
@@ -44,6 +45,8 @@ type Env struct {
 	Room *memory.Kind
 	// Routes count requests by route while somebody looks; nil: never.
 	Routes *metrics.Routes
+	// History records the traffic of each Service. It may be nil.
+	History *history.Recorder
 	// Failures are told of requests that fail; nil: nobody is.
 	Failures *diagnosis.Log
 	// Tap shows requests as they end; nil: to nobody.

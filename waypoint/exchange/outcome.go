@@ -318,7 +318,7 @@ func (e *exchange) giveUp(f *failure) {
 		return
 	}
 	t := e.more()
-	t.host, t.err, t.limit = f.host, f.err, f.limit
+	t.host, t.err, t.limit, t.reusedConnection = f.host, f.err, f.limit, f.stale
 	var r filter.Reply
 	switch {
 	case f.ending == withdrawn:

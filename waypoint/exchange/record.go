@@ -8,6 +8,7 @@ import (
 
 	"github.com/gowaypoint/gowaypoint/telemetry"
 	"github.com/gowaypoint/gowaypoint/telemetry/tracing"
+	"github.com/gowaypoint/gowaypoint/waypoint/diagnosis"
 	"github.com/gowaypoint/gowaypoint/waypoint/filter"
 	"github.com/gowaypoint/gowaypoint/waypoint/header"
 	"github.com/gowaypoint/gowaypoint/waypoint/message"
@@ -112,6 +113,8 @@ func (e *exchange) finish() {
 	r.WireBytesSent += r.BytesSent
 	if e.failed() {
 		e.diagnose()
+	} else if diagnosis.IsAmbiguousStatus(r.ResponseCode) && r.FromApplication() {
+		e.env.Failures.NoteApplicationResponse(&diagnosis.Case{Record: r, Route: e.route, Cluster: e.cluster})
 	}
 	// All of them: a filter that reports (istio.stats) counts requests that an earlier filter has answered, too.
 	for i := range e.http.Filters {
@@ -122,10 +125,11 @@ func (e *exchange) finish() {
 	for _, l := range e.http.Logs {
 		l.Log(r)
 	}
-	if e.env.Routes.On() && r.Method != http.MethodConnect {
-		e.env.Routes.Observe(r)
-	}
-	if e.env.Tap.On() && r.Method != http.MethodConnect {
+	if r.Method != http.MethodConnect {
+		e.env.History.Observe(&e.chain.History, r)
+		if e.env.Routes.On() {
+			e.env.Routes.Observe(r)
+		}
 		e.env.Tap.Observe(r)
 	}
 	if e.span.Sampled() {

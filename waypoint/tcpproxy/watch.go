@@ -124,6 +124,7 @@ func (s *Session) finish(chain *compiled.Chain) {
 	if chain.TCP == nil {
 		return
 	}
+	s.env.History.Observe(&chain.History, r)
 	if s.env.Routes.On() {
 		s.env.Routes.Observe(r)
 	}

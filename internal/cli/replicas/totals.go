@@ -18,11 +18,13 @@ type totals struct {
 	since time.Time
 	// started is set after the first sample of the initial replicas. Their route
 	// counts date from another client's session and are only a baseline.
-	started  bool
-	routes   map[metrics.RouteKey]*routeTotals
-	policies map[admin.TopPolicy]uint64 // keys have Decisions set to 0
-	failures map[failureKey]diagnosis.Count
-	causes   map[failures.Cause]string
+	started              bool
+	routes               map[metrics.RouteKey]*routeTotals
+	policies             map[admin.TopPolicy]uint64 // keys have Decisions set to 0
+	failures             map[failureKey]diagnosis.Count
+	causes               map[failures.Cause]string
+	callers              map[metrics.CallerKey]metrics.CallerCounts
+	applicationResponses map[failureKey]diagnosis.Count
 }
 
 type routeTotals struct {
@@ -43,6 +45,7 @@ func newTotals() *totals {
 	return &totals{
 		since: time.Now(), routes: map[metrics.RouteKey]*routeTotals{}, policies: map[admin.TopPolicy]uint64{},
 		failures: map[failureKey]diagnosis.Count{}, causes: map[failures.Cause]string{},
+		callers: map[metrics.CallerKey]metrics.CallerCounts{}, applicationResponses: map[failureKey]diagnosis.Count{},
 	}
 }
 
@@ -58,6 +61,7 @@ func increase(before, now uint64) uint64 {
 func (t *totals) add(before, now *admin.Top) {
 	if t.started {
 		t.addRoutes(before, now)
+		t.addCallers(before, now)
 	}
 	decisions := map[admin.TopPolicy]uint64{}
 	for _, p := range before.Policies {
@@ -70,21 +74,44 @@ func (t *totals) add(before, now *admin.Top) {
 		p.Decisions = 0
 		t.policies[p] += increase(decisions[p], n)
 	}
-	failed := map[failureKey]uint64{}
-	for i := range before.Failures {
-		failed[keyOf(&before.Failures[i])] = before.Failures[i].Count
+	addFailures(t.failures, before.Failures, now.Failures)
+	addFailures(t.applicationResponses, before.ApplicationResponses, now.ApplicationResponses)
+	maps.Copy(t.causes, now.Causes)
+}
+
+// addFailures adds the increase from before to now to totals, which keeps the
+// latest example of each failure.
+func addFailures(totals map[failureKey]diagnosis.Count, before, now []diagnosis.Count) {
+	previous := map[failureKey]uint64{}
+	for i := range before {
+		previous[keyOf(&before[i])] = before[i].Count
 	}
-	for _, f := range now.Failures {
+	for _, f := range now {
 		key := keyOf(&f)
-		total, known := t.failures[key]
-		count := total.Count + increase(failed[key], f.Count)
+		total, known := totals[key]
+		count := total.Count + increase(previous[key], f.Count)
 		if !known || f.Last.After(total.Last) {
 			total = f
 		}
 		total.Count = count
-		t.failures[key] = total
+		totals[key] = total
 	}
-	maps.Copy(t.causes, now.Causes)
+}
+
+func (t *totals) addCallers(before, now *admin.Top) {
+	previous := map[metrics.CallerKey]metrics.CallerCounts{}
+	if before.Since.Equal(now.Since) { // Otherwise the proxy has restarted the count.
+		for _, c := range before.Callers {
+			previous[c.CallerKey] = c
+		}
+	}
+	for _, c := range now.Callers {
+		old, total := previous[c.CallerKey], t.callers[c.CallerKey]
+		c.Requests = total.Requests + increase(old.Requests, c.Requests)
+		c.Errors = total.Errors + increase(old.Errors, c.Errors)
+		c.Denied = total.Denied + increase(old.Denied, c.Denied)
+		t.callers[c.CallerKey] = c
+	}
 }
 
 func (t *totals) addRoutes(before, now *admin.Top) {
@@ -131,12 +158,17 @@ func (t *totals) snapshot() *admin.Top {
 		out.Policies = append(out.Policies, p)
 	}
 	slices.SortFunc(out.Routes, func(a, b metrics.RouteCounts) int {
-		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Route, b.Route))
+		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Port, b.Port), cmp.Compare(a.Route, b.Route), cmp.Compare(a.Backend, b.Backend))
 	})
 	slices.SortFunc(out.Policies, func(a, b admin.TopPolicy) int {
 		return cmp.Or(cmp.Compare(a.Policy, b.Policy), cmp.Compare(a.Action, b.Action),
 			cmp.Compare(a.Result, b.Result), cmp.Compare(a.Enforcement, b.Enforcement))
 	})
-	slices.SortFunc(out.Failures, func(a, b diagnosis.Count) int { return b.Last.Compare(a.Last) })
+	latestFirst := func(a, b diagnosis.Count) int { return b.Last.Compare(a.Last) }
+	slices.SortFunc(out.Failures, latestFirst)
+	out.ApplicationResponses = slices.SortedFunc(maps.Values(t.applicationResponses), latestFirst)
+	out.Callers = slices.SortedFunc(maps.Values(t.callers), func(a, b metrics.CallerCounts) int {
+		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Caller, b.Caller))
+	})
 	return out
 }

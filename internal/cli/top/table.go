@@ -83,6 +83,9 @@ func route(r *Route) string {
 	if r.Port != 0 {
 		s += ":" + strconv.Itoa(int(r.Port))
 	}
+	if r.Backend != "" {
+		return s + " " + r.Route + " -> " + r.Backend
+	}
 	return s + " " + r.Route
 }
 

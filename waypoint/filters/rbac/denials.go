@@ -83,7 +83,11 @@ func (d *Denials) tell(q *query, v *Verdict, reason string, set *authz.PolicySet
 	if v.name == nil { // a service was asked: there is one policy, and many reasons
 		kind.Reason = eventlog.Reason(reason)
 	}
-	if q.x != nil {
+	if q.x == nil {
+		// A connection has no record yet, and its destination selects the chain.
+		kind.Chain = q.request.Destination.String()
+	} else {
+		kind.Chain = q.x.Record.FilterChain
 		kind.Reason += eventlog.Reason(q.request.Method + " " + withoutQuery(q.request.Path))
 	}
 	if v.Rule != "" {

@@ -1,0 +1,70 @@
+package diagnostics
+
+import (
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/e2e/fake"
+	"github.com/gowaypoint/gowaypoint/internal/testutil"
+	"github.com/gowaypoint/gowaypoint/telemetry/metrics"
+	"github.com/gowaypoint/gowaypoint/telemetry/tap"
+	"github.com/gowaypoint/gowaypoint/waypoint/admin"
+)
+
+// bearer returns a quoted Authorization value with a token that has the given
+// claims. The signature is invalid, but the proxy checks the claims first.
+func bearer(claims string) string {
+	encode := func(s string) string { return base64.RawURLEncoding.EncodeToString([]byte(s)) }
+	return fmt.Sprintf(`"Bearer %s.%s.%s"`, encode(`{"alg":"ES256"}`),
+		encode(`{"iss":"issuer@example","sub":"a",`+claims+`}`), encode(strings.Repeat("x", 64)))
+}
+
+// watch starts the sources of the admin UI that only collect data while it is
+// open, and returns the live requests.
+func (w *world) watch(t *testing.T) <-chan *tap.Request {
+	t.Helper()
+	w.get(w.admin.AdminAddr().String(), "/top")
+	watcher, err := w.m.Server.Tap().Watch(tap.Filter{Status: "failed"})
+	testutil.NoError(t, err)
+	t.Cleanup(watcher.Close)
+	return watcher.Requests
+}
+
+// checkAttribution verifies that the live requests and the route counts show the
+// row's request under the Service that the client called.
+func (w *world) checkAttribution(t *testing.T, r *row, live <-chan *tap.Request) {
+	t.Helper()
+	host := func(service string) string {
+		if service == "" {
+			return ""
+		}
+		return service + ".svc.cluster.local"
+	}
+	var got *tap.Request
+	for timeout := time.After(30 * time.Second); got == nil || got.Service != host(r.service) || got.Cause != r.cause; {
+		select {
+		case got = <-live:
+		case <-timeout:
+			t.Fatalf("no live request to %s with cause %q; the last one was %+v", r.service, r.cause, got)
+		}
+	}
+	if got.Backend != host(r.backend) || got.RewrittenPath != r.rewrittenPath || r.application != "" && got.RespondedBy != "application" {
+		t.Errorf("unexpected live request: %+v", got)
+	}
+	fake.Eventually(t, "the route's counts", func() error {
+		var top admin.Top
+		testutil.NoError(t, json.Unmarshal(w.get(w.admin.AdminAddr().String(), "/top"), &top))
+		if !slices.ContainsFunc(top.Routes, func(c metrics.RouteCounts) bool {
+			return c.Service == host(r.service) && c.Backend == host(r.backend) &&
+				(r.cause == "" || c.Errors > 0) && (r.policy == "" || c.Denied > 0)
+		}) {
+			return fmt.Errorf("routes: %+v", top.Routes)
+		}
+		return nil
+	})
+}

@@ -1,0 +1,63 @@
+package telemetry
+
+import "strings"
+
+// CalledService returns the host name of the Service that the client called. A
+// route can send the request to a different Service; see [Record.BackendService].
+// For traffic that is addressed to a workload, it returns the name of the filter
+// chain, or the destination address if no chain matched.
+func (r *Record) CalledService() string {
+	// istiod names a Service's filter chain "inbound-vip|80|http|HOST".
+	if i := strings.LastIndexByte(r.FilterChain, '|'); i >= 0 {
+		return r.FilterChain[i+1:]
+	}
+	switch {
+	case r.Service != nil:
+		return r.Service.Host
+	case r.FilterChain != "":
+		return r.FilterChain
+	}
+	return r.DownstreamLocal.Addr().String()
+}
+
+// BackendService returns the host name of the Service that a route sent the
+// request to. It returns "" if that is the Service that the client called.
+func (r *Record) BackendService() string {
+	if r.Service == nil || r.Service.Host == r.CalledService() {
+		return ""
+	}
+	return r.Service.Host
+}
+
+// OriginalPath returns the request's path and query before a route rewrote them.
+func (r *Record) OriginalPath() string {
+	if original, ok := r.RequestHeader("x-envoy-original-path"); ok {
+		return original
+	}
+	return r.Path
+}
+
+// FromApplication reports whether the response status came from an endpoint, and
+// not from the proxy or one of its filters.
+func (r *Record) FromApplication() bool { return r.ResponseCodeDetails == "via_upstream" }
+
+// Denied reports whether an authorization policy denied the request or TCP
+// session.
+func (r *Record) Denied() bool { return r.Authz.Verdict != nil && !r.Authz.Allowed }
+
+// Failed reports whether the request or TCP session counts as an error. Errors
+// are those with a [Record.Failure], a 5xx status, a gRPC status that indicates a
+// server error, or no response at all. Check [Record.Denied] first, because a
+// denied TCP session also has no response.
+func (r *Record) Failed() bool {
+	if r.Failure != nil {
+		return true
+	}
+	if r.Protocol == "" {
+		return r.Flags != 0
+	}
+	if code, ok := r.GRPCStatus.Code(); ok && r.GRPC && ServerError(code) {
+		return true
+	}
+	return r.ResponseCode == 0 || r.ResponseCode >= 500
+}

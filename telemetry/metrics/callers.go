@@ -1,0 +1,99 @@
+package metrics
+
+import (
+	"cmp"
+	"slices"
+	"sync/atomic"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+)
+
+// maxCallers limits the pairs of caller and Service that [Routes] counts. More
+// pairs are counted under the caller and Service "other".
+const maxCallers = 5000
+
+// A CallerKey identifies the traffic from one caller to one Service.
+type CallerKey struct {
+	// Caller is the client's SPIFFE ID, or "unknown" if it has none.
+	Caller string `json:"caller"`
+	// Service is the host name of the Service that the client called.
+	Service string `json:"service"`
+}
+
+// CallerCounts are the requests and TCP sessions of one caller to one Service
+// since counting began. Errors and Denied are included in Requests.
+type CallerCounts struct {
+	CallerKey
+	Requests uint64 `json:"requests"`
+	Errors   uint64 `json:"errors"`
+	Denied   uint64 `json:"denied"`
+	// Policy is the policy that decided the latest request. It is
+	// [telemetry.NoPolicy] if no policy matched, and empty if none applies.
+	Policy string `json:"policy,omitempty"`
+}
+
+type callerCounters struct {
+	requests, errors, denied atomic.Uint64
+	verdict                  atomic.Pointer[telemetry.Verdict]
+}
+
+func (t *Routes) observeCaller(r *telemetry.Record, service string) {
+	key := CallerKey{cmp.Or(r.PeerPrincipal, "unknown"), service}
+	t.mu.RLock()
+	c := t.callers[key]
+	t.mu.RUnlock()
+	if c == nil {
+		if c = t.addCaller(key); c == nil {
+			return
+		}
+	}
+	c.requests.Add(1)
+	if r.Denied() {
+		c.denied.Add(1)
+	} else if r.Failed() {
+		c.errors.Add(1)
+	}
+	if v := r.Authz.Verdict; v != c.verdict.Load() {
+		c.verdict.Store(v)
+	}
+}
+
+// addCaller returns the counters for key, or nil if counting has stopped.
+func (t *Routes) addCaller(key CallerKey) *callerCounters {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.callers == nil {
+		return nil
+	}
+	if len(t.callers) >= maxCallers && t.callers[key] == nil {
+		key = CallerKey{"other", "other"}
+	}
+	if t.callers[key] == nil {
+		t.callers[key] = &callerCounters{}
+	}
+	return t.callers[key]
+}
+
+// Callers returns the counts by caller and Service, sorted by Service and then by
+// caller. They cover the same period as those of [Routes.Snapshot]. Callers does
+// not start or extend the counting.
+func (t *Routes) Callers() []CallerCounts {
+	if t == nil {
+		return nil
+	}
+	t.mu.RLock()
+	all := make([]CallerCounts, 0, len(t.callers))
+	for key, c := range t.callers {
+		counts := CallerCounts{CallerKey: key, Errors: c.errors.Load(), Denied: c.denied.Load()}
+		counts.Requests = c.requests.Load() // last, so that it includes all errors and denials
+		if v := c.verdict.Load(); v != nil {
+			counts.Policy = v.Policy
+		}
+		all = append(all, counts)
+	}
+	t.mu.RUnlock()
+	slices.SortFunc(all, func(a, b CallerCounts) int {
+		return cmp.Or(cmp.Compare(a.Service, b.Service), cmp.Compare(a.Caller, b.Caller))
+	})
+	return all
+}

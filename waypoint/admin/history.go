@@ -1,0 +1,40 @@
+package admin
+
+import (
+	"fmt"
+	"net/http"
+	"net/url"
+
+	"github.com/gowaypoint/gowaypoint/waypoint/history"
+)
+
+// maxHistoryHosts limits the size of a /history response. The admin UI shows 50
+// Services at a time.
+const maxHistoryHosts = 100
+
+// historyHosts returns the request's host parameters. If there are too many, it
+// writes an error response and returns false.
+func historyHosts(w http.ResponseWriter, r *http.Request) ([]string, bool) {
+	hosts := r.URL.Query()["host"]
+	if len(hosts) > maxHistoryHosts {
+		http.Error(w, fmt.Sprintf("too many host parameters: got %d, the limit is %d", len(hosts), maxHistoryHosts), http.StatusBadRequest)
+		return nil, false
+	}
+	return hosts, true
+}
+
+func (s *Server) serveHistory(w http.ResponseWriter, r *http.Request) {
+	if hosts, ok := historyHosts(w, r); ok {
+		answerJSON(w, s.src.History().Report(hosts))
+	}
+}
+
+func (d dashboard) serveHistory(w http.ResponseWriter, r *http.Request) {
+	hosts, ok := historyHosts(w, r)
+	if !ok {
+		return
+	}
+	if reports, ok := gather[history.Report](d, w, r, "/history?"+url.Values{"host": hosts}.Encode()); ok {
+		answerJSON(w, history.Merge(reports))
+	}
+}

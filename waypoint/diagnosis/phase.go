@@ -1,0 +1,49 @@
+package diagnosis
+
+import (
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+	"github.com/gowaypoint/gowaypoint/telemetry/failures"
+)
+
+const (
+	// smallBody is a size that fits into the endpoint's initial flow-control window,
+	// so the endpoint cannot have slowed the upload down.
+	smallBody = 64 << 10
+	// keepAliveRaceWindow is a generous round trip. An endpoint that closes a reused
+	// connection any later has probably received the request.
+	keepAliveRaceWindow = time.Second
+)
+
+// attributeTime sets f.Phase if a request that timed out spent most of its time
+// before the endpoint had all of it. If the client gave up, the phase also
+// determines the cause.
+func (c *Case) attributeTime(f *failures.Failure) {
+	r := c.Record
+	if f.Session || f.Begun {
+		return
+	}
+	firstSent, sent := r.Timing.UpstreamFirstTx.Offset(), f.Sent
+	lastReceived, received := r.Timing.DownstreamLastRx.Offset(), r.Timing.DownstreamLastRx != 0
+	cause := f.Cause
+	switch {
+	case r.Flags.Has(telemetry.FlagDelayInjected) && (!sent || firstSent > f.After/2):
+		f.Phase, cause = failures.PhaseFaultDelay, failures.FaultInjected
+	case sent && firstSent > f.After/2:
+		f.Phase = failures.PhaseBeforeSending
+	case r.GRPC:
+		// A gRPC client may keep its side of a stream open.
+	case c.AwaitingUpload, received && lastReceived > f.After/2 && r.BytesReceived <= smallBody && r.BytesReceived > 0:
+		f.Phase, cause = failures.PhaseUpload, failures.SlowClient
+	}
+	if f.Cause == failures.NoAnswer {
+		f.Cause = cause
+	}
+}
+
+// isKeepAliveRace reports whether the endpoint closed a reused connection right
+// after the request was written to it.
+func (c *Case) isKeepAliveRace(f *failures.Failure) bool {
+	return c.ReusedConnection && f.After-c.Record.Timing.UpstreamFirstTx.Offset() < keepAliveRaceWindow
+}

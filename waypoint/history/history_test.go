@@ -1,0 +1,122 @@
+package history
+
+import (
+	"fmt"
+	"math"
+	"reflect"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/gowaypoint/gowaypoint/telemetry"
+)
+
+const cartChain = "inbound-vip|80|http|cart"
+
+func request(chain string, status int, duration time.Duration) *telemetry.Record {
+	return &telemetry.Record{FilterChain: chain, Protocol: "HTTP/1.1", ResponseCode: status, Duration: telemetry.Took(duration)}
+}
+
+func TestPointsSummarizeEachStep(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var h Recorder
+		defer h.Close()
+		var handle Handle
+		for range 98 {
+			h.Observe(&handle, request(cartChain, 200, time.Millisecond))
+		}
+		h.Observe(&handle, request(cartChain, 503, 100*time.Millisecond))
+		h.Observe(&handle, request(cartChain, 200, time.Minute))
+		denied := request(cartChain, 403, time.Hour)
+		denied.Authz.Verdict = &telemetry.Verdict{}
+		h.Observe(&handle, denied)
+		h.Observe(&handle, &telemetry.Record{FilterChain: cartChain, Duration: telemetry.Took(time.Hour)}) // TCP
+		time.Sleep(Step + time.Second)
+		h.MarkChange("inbound-vip|80|http/v2|cart")
+		h.MarkChange(cartChain)
+		changed := time.Now()
+		time.Sleep(Step)
+		h.MarkChange("inbound-vip|80|http|catalog")
+
+		report := h.Report([]string{"cart", "catalog"})
+		want := map[string]Series{"cart": {
+			Points:  []Point{{Requests: 102, Errors: 1, Denied: 1, P99: 114_687}, {}},
+			Changes: []time.Time{changed},
+		}}
+		if !reflect.DeepEqual(report.Services, want) || len(report.Changes) != 2 {
+			t.Errorf("got %+v, want %+v and 2 changes", report, want)
+		}
+	})
+}
+
+func TestIdleServicesAreDroppedAndCanReturn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var h Recorder
+		defer h.Close()
+		var handle Handle
+		for range 2 * Length {
+			h.Observe(&handle, request(cartChain, 200, 0))
+			time.Sleep(Step)
+			synctest.Wait()
+		}
+		if n := len(h.Report([]string{"cart"}).Services["cart"].Points); n != Length {
+			t.Errorf("%d points, want %d", n, Length)
+		}
+		time.Sleep((Length + 1) * Step)
+		if !h.IsEmpty() {
+			t.Fatal("an idle Service was kept")
+		}
+		h.Observe(&handle, request(cartChain, 200, 0))
+		time.Sleep(Step + time.Second)
+		if got := h.Report([]string{"cart"}).Services["cart"].Points; len(got) != 1 || got[0].Requests != 1 {
+			t.Errorf("points = %+v, want one with one request", got)
+		}
+	})
+}
+
+func TestNumberOfServicesIsLimited(t *testing.T) {
+	var h Recorder
+	defer h.Close()
+	for i := range maxServices + 100 {
+		h.Observe(&Handle{}, request(fmt.Sprint("inbound-vip|80|http|s", i), 200, 0))
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if len(h.services) > maxServices+1 {
+		t.Errorf("%d Services, want at most %d", len(h.services), maxServices+1)
+	}
+}
+
+func TestObserveDoesNotAllocate(t *testing.T) {
+	var h Recorder
+	defer h.Close()
+	handle, r := &Handle{}, request(cartChain, 200, time.Millisecond)
+	if n := testing.AllocsPerRun(100, func() { h.Observe(handle, r) }); n != 0 {
+		t.Errorf("%v allocations", n)
+	}
+}
+
+func TestBucketBoundsAreWithinAQuarter(t *testing.T) {
+	for micros := uint64(0); micros <= math.MaxUint32; micros += micros/9 + 1 {
+		if bound := uint64(upperBound(bucketOf(uint32(micros)))); bound < micros || bound > micros+micros/4 {
+			t.Fatalf("the bound for %d µs is %d", micros, bound)
+		}
+	}
+	if last := bucketOf(math.MaxUint32); last != numBuckets-1 || upperBound(last) != math.MaxUint32 {
+		t.Errorf("the last bucket is %d, with the bound %d", last, upperBound(last))
+	}
+}
+
+func TestMergeAlignsTheLatestPoints(t *testing.T) {
+	at := time.Unix(1000, 0)
+	got := Merge([]Report{
+		{End: at, Services: map[string]Series{"cart": {[]Point{{Requests: 2, P99: 9}}, []time.Time{at}}}},
+		{End: at.Add(time.Second), Services: map[string]Series{
+			"cart": {[]Point{{Requests: 1}, {Requests: 3, Errors: 1, P99: 5}}, []time.Time{at.Add(time.Millisecond)}},
+		}},
+	})
+	want := Series{[]Point{{Requests: 1}, {Requests: 5, Errors: 1, P99: 9}}, []time.Time{at}}
+	if !reflect.DeepEqual(got.Services["cart"], want) || !got.End.Equal(at.Add(time.Second)) {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}

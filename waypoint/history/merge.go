@@ -1,0 +1,49 @@
+package history
+
+import (
+	"slices"
+	"time"
+)
+
+// Merge combines the reports of several replicas. It adds their counts and takes
+// the highest P99. Replicas sample at different moments, so their points are
+// aligned to within one step.
+func Merge(reports []Report) *Report {
+	merged := &Report{StepSeconds: Step.Seconds(), Services: map[string]Series{}}
+	for _, r := range reports {
+		if r.End.After(merged.End) {
+			merged.End = r.End
+		}
+		merged.Changes = mergeChanges(merged.Changes, r.Changes)
+		for host, s := range r.Services {
+			sum := merged.Services[host]
+			merged.Services[host] = Series{addPoints(sum.Points, s.Points), mergeChanges(sum.Changes, s.Changes)}
+		}
+	}
+	return merged
+}
+
+// addPoints adds two series that end at the same time.
+func addPoints(a, b []Point) []Point {
+	if len(a) < len(b) {
+		a, b = b, a
+	}
+	sum := slices.Clone(a)
+	for i, p := range b {
+		to := &sum[len(a)-len(b)+i]
+		*to = Point{to.Requests + p.Requests, to.Errors + p.Errors, to.Denied + p.Denied, max(to.P99, p.P99)}
+	}
+	return sum
+}
+
+// mergeChanges returns the sorted union of a and b. Changes less than a step
+// apart count as the same push.
+func mergeChanges(a, b []time.Time) []time.Time {
+	var merged []time.Time
+	for _, at := range slices.SortedFunc(slices.Values(slices.Concat(a, b)), time.Time.Compare) {
+		if len(merged) == 0 || at.Sub(merged[len(merged)-1]) >= Step {
+			merged = append(merged, at)
+		}
+	}
+	return merged
+}
