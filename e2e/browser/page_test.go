@@ -146,6 +146,7 @@ func TestPage(t *testing.T) {
 	ctx, mistakes := browser(t)
 	do(ctx, t, chromedp.Navigate(d.admin))
 	shows(ctx, t, "#tap", "Waiting")
+	shows(ctx, t, "#services", "helloworld.default") // the first poll starts the counting
 	send(t, http.MethodPost, d.in+"/hello", nil)
 	shows(ctx, t, "#requests", "403")
 	shows(ctx, t, "#requests", `closest rule is default/allow-get rules[0]: method is "POST", expected "GET"`)
@@ -162,11 +163,11 @@ func TestPage(t *testing.T) {
 	shows(ctx, t, "#services", "helloworld.default")
 	// Center the row first, because the sticky header may cover it.
 	evaluate[bool](ctx, t, `document.querySelector("#services").scrollIntoView({block: "center"}), true`)
-	do(ctx, t, chromedp.Click(`//button[text()="helloworld.default"]`))
+	do(ctx, t, chromedp.Click(chromedp.CSS(`#services button[title^="helloworld.default"]`)))
 	shows(ctx, t, "#services tr.open", "default/allow-get")
 	shows(ctx, t, "#services tr.open", "healthy")
-	shows(ctx, t, "#services tr.open", "curl.default")
-	shows(ctx, t, "#honoured", "onfiguration")
+	shows(ctx, t, "#services tr.open", "default/curl")
+	shows(ctx, t, "#config-summary", "onfiguration")
 	shows(ctx, t, "#problems", "Requests are denied because no ALLOW policy matches")
 	if list := mistakes(); len(list) > 0 {
 		t.Errorf("scripts failed: %q", list)

@@ -90,7 +90,7 @@ func TestMissingParts(t *testing.T) {
 	answers["/census"], answers["/certs"] = "", `{}`
 	ctx, _ := browser(t)
 	do(ctx, t, chromedp.Navigate(withAnswers(t, startDemo(t), answers)))
-	shows(ctx, t, "#silent", "Failed to load /census?format=json: it is out of order")
+	shows(ctx, t, "#load-errors", "Failed to load /census?format=json: it is out of order")
 	shows(ctx, t, "#verdict", "41 of 60 services are failing")
 	shows(ctx, t, "#services", "team0-api-00")
 

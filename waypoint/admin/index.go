@@ -19,7 +19,10 @@ var assets embed.FS
 var indexHTML string
 
 // parts are the files that index.html asks for.
-var parts = []string{"page.css", "page.js", "elements.js", "figures.js", "requests.js", "services.js"}
+var parts = []string{
+	"page.css", "page.js", "dom.js", "format.js", "model.js", "view.js", "charts.js", "map.js", "problems.js",
+	"requests.js", "services.js", "status.js",
+}
 
 // policy lets the page load nothing but its own parts, so that a text that got into it as HTML could do nothing either.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'"

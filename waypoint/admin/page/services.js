@@ -1,124 +1,135 @@
 // @ts-check
-// The table of services. Those that fail come first, and then rows stay where they are, by name. A click opens the service under its row.
-import {$, brief, button, children, count, duration, make, rate, say} from './elements.js';
-import {within} from './figures.js';
+// The table of Services. Selecting a Service opens its details below its row.
+import {createChart, createSparkline, metrics, updateChart, updateSparkline} from './charts.js';
+import {button, byId, element, find, setAttributes, setText, syncChildren} from './dom.js';
+import {formatDuration, formatPercent, formatRate, formatTime, plural, shortHost, shortIdentity} from './format.js';
+import {quantile} from './model.js';
+import * as view from './view.js';
 
 /**
- * An element of /services. What it has from policies on, it has when it is asked for alone.
+ * An element of /services. It has policies, routes and details only if it was requested by host.
  * @typedef {{cluster: string, address: string, workload?: string, health: string, active: number, requests: number, errors: number}} Endpoint
  * @typedef {{host: string, endpoints: number, healthy: number, refused?: string[], policies?: string[], routes?: string[], details?: Endpoint[]}} Service
- * @typedef {import('./figures.js').Traffic} Traffic
  */
 
-/** How many services are shown at once. Find reaches the others. */
-const shown = 50;
+/**
+ * @typedef {import('./model.js').Traffic} Traffic
+ * @typedef {{interval: import('./model.js').Interval, traffic: Map<string, Traffic>, edges: import('./model.js').Edge[],
+ *   failing: Set<string>, history: import('./charts.js').History, details?: Service}} Data
+ * @typedef {{rank: number, text: string, className: string}} Status
+ * @typedef {{service: Service, status: Status, requests: number, denied: number, errors?: number, p50?: number, p99?: number}} Row
+ */
 
-let chosen = '';
-/** What is known of the chosen one. @type {{service: Service, callers: string[]}|undefined} */ let details;
+/** The number of Services in the table. Searching and sorting reach the others. */
+const maxRows = 50;
+const maxCallers = 20;
 
-/** @param {Service} s @param {Set<string>} failing */
-function stateOf(s, failing) {
-  if (failing.has(s.host)) return {rank: 0, text: '✕ failing', kind: 'bad'};
-  if (s.refused?.length) return {rank: 1, text: '✕ unsupported config', kind: 'bad'};
-  if (!s.endpoints) return {rank: 2, text: '✕ no endpoints', kind: 'bad'};
-  if (s.healthy < s.endpoints) return {rank: 2, text: '! some endpoints unhealthy', kind: 'warn'};
-  return {rank: 3, text: '✓ ready', kind: 'good'};
+/** @param {Service} s @param {Traffic|undefined} t @param {boolean} hasFailures @returns {Status} */
+function statusOf(s, t, hasFailures) {
+  if (hasFailures || t?.errors) return {rank: 0, text: '✕ failing', className: 'bad'};
+  if (s.refused?.length) return {rank: 1, text: '✕ unsupported config', className: 'bad'};
+  if (t?.denied && t.denied === t.requests) return {rank: 2, text: '! all denied', className: 'warn'};
+  // A Service without endpoints can still work through routes to other Services.
+  if (!s.endpoints && !t?.requests) return {rank: 3, text: '✕ no endpoints', className: 'bad'};
+  if (s.healthy < s.endpoints) return {rank: 3, text: '! some endpoints unhealthy', className: 'warn'};
+  return {rank: 4, text: '✓ ready', className: 'good'};
 }
 
-/** @typedef {{service: Service, key: string, open: boolean}} Row */
-
-/** @param {Service[]} services @param {Set<string>} failing by host name @param {Map<string, Traffic>} traffic @param {number} seconds @param {Map<string, number>} decided by policy */
-export function show(services, failing, traffic, seconds, decided) {
-  const wanted = /** @type {HTMLInputElement} */ ($('find')).value.trim().toLowerCase();
-  const list = services.filter(s => s.host.toLowerCase().includes(wanted)).map(s => ({s, state: stateOf(s, failing)}))
-    .sort((a, b) => a.state.rank - b.state.rank || a.s.host.localeCompare(b.s.host));
-  const states = new Map(list.map(({s, state}) => [s.host, state]));
-  /** @type {Row[]} */ const rows = [];
-  for (const {s} of list.slice(0, shown)) {
-    rows.push({service: s, key: s.host, open: false});
-    if (s.host === chosen && details?.service.host === chosen) rows.push({service: details.service, key: `${s.host} `, open: true});
-  }
-  children($('services'), rows, r => r.key, r => r.open ? opened() : row(r.service), (tr, r) => {
-    if (r.open) fill(tr, r.service, traffic.get(r.service.host), seconds, decided);
-    else update(tr, r.service, states.get(r.service.host) || stateOf(r.service, failing), traffic.get(r.service.host), seconds);
-  });
-  say($('more-services'), list.length > shown ? `… and ${list.length - shown} more. Use Search to find them.` : list.length ? '' : wanted ? 'No services match your search.' : 'No services use this waypoint.');
+/** @param {Service} service @param {Data} data @returns {Row} */
+function rowOf(service, {traffic, failing, interval}) {
+  const t = traffic.get(service.host), allowed = t ? t.requests - t.denied : 0;
+  // Right after the page opens, a failure can be older than the first sample.
+  const errorsUnknown = !t || !allowed || failing.has(service.host) && !t.errors;
+  return {
+    service, status: statusOf(service, t, failing.has(service.host)),
+    requests: (t?.requests || 0) / interval.seconds, denied: (t?.denied || 0) / interval.seconds,
+    errors: errorsUnknown ? undefined : t.errors / allowed, p50: quantile(t?.durations, 0.5), p99: quantile(t?.durations, 0.99),
+  };
 }
 
 /** @param {Service} s */
-function row(s) {
-  const open = button(brief(s.host), () => void choose(s.host));
-  open.className = 'link';
-  open.title = s.host;
-  return make('tr', '', make('td', 'text', open), ...Array.from({length: 7}, (_, i) => make('td', i > 2 ? 'n wide' : 'n')));
+function createRow({host}) {
+  const toggle = button(shortHost(host), () => view.set(view.get('open') === host ? {open: ''} : {open: host, 'map-service': host, 'map-caller': ''}), 'link');
+  toggle.title = host;
+  /** @param {string} className @param {string} [metric] */
+  const cell = (className, metric) => element('td', className, element('span', 'value'), metric ? createSparkline(metric) : '');
+  return element('tr', '', element('td', 'name', toggle), cell('status'), cell('n', 'rate'), cell('n', 'errors'), cell('n'),
+    cell('n wide'), cell('n wide', 'p99'), cell('n wide'));
 }
 
-/** @param {HTMLElement} tr @param {Service} s @param {{text: string, kind: string}} state @param {Traffic|undefined} t @param {number} seconds */
-function update(tr, s, state, t, seconds) {
-  tr.querySelector('button')?.setAttribute('aria-expanded', String(s.host === chosen));
-  const served = t ? t.requests - t.denied : 0, half = t && within(t.took, 0.5), most = t && within(t.took, 0.99);
-  const cells = [state.text, rate((t?.requests || 0) / seconds), served ? `${Math.round(100 * (t?.errors || 0) / served)} %` : '–', rate((t?.denied || 0) / seconds),
-    half === undefined ? '–' : duration(half), most === undefined ? '–' : duration(most), `${s.healthy} of ${s.endpoints}`];
-  cells.forEach((text, i) => say(tr.children[i + 1], text));
-  tr.children[1].className = `n ${state.kind}`;
+/** @param {HTMLElement} tr @param {Row} row @param {Data} data */
+function updateRow(tr, {service, status, requests, errors, denied, p50, p99}, {history}) {
+  setAttributes(find(tr, 'button'), {'aria-expanded': String(service.host === view.get('open'))});
+  const cells = [
+    [status.text, status.className], [formatRate(requests)], [errors === undefined ? '–' : formatPercent(errors), errors ? 'bad' : ''],
+    [formatRate(denied), denied ? 'warn' : ''], ...[p50, p99].map(micros => [micros === undefined ? '–' : formatDuration(micros)]),
+    [`${service.healthy} of ${service.endpoints}`],
+  ];
+  tr.querySelectorAll('.value').forEach((value, i) => setText(value, cells[i][0], `value ${cells[i][1] || ''}`));
+  for (const name of Object.keys(metrics)) updateSparkline(find(tr, `svg.${name}`), history, service.host, name);
 }
 
-/** A row for what is known of a service. */
-function opened() {
-  const cell = make('td', '');
+function createDetails() {
+  const lists = ['Policies', 'Routes', 'Endpoints', 'Callers'].map(title =>
+    element('div', '', element('h3', '', title), element('ul', title.toLowerCase())));
+  const cell = element('td', '', element('ul', 'unsupported bad'), element('div', 'charts', ...Object.keys(metrics).map(createChart)),
+    element('p', 'hint changes'), element('div', 'lists', ...lists));
   cell.colSpan = 8;
-  for (const [part, title] of [['refused', ''], ['policies', 'Policies'], ['routes', 'Routes'], ['endpoints', 'Endpoints'], ['callers', 'Clients']]) {
-    if (title) cell.append(make('h3', '', title));
-    const list = make('ul', part === 'refused' ? 'bad' : '');
-    list.dataset.part = part;
-    cell.append(list);
-  }
-  return make('tr', 'open', cell);
+  return element('tr', 'open', cell);
 }
 
-/** @param {HTMLElement} tr @param {Service} s @param {Traffic|undefined} t @param {number} seconds @param {Map<string, number>} decided */
-function fill(tr, s, t, seconds, decided) {
-  /** @param {string} part @param {string[]|undefined} items each has a name, and behind a tab what changes @param {string} none */
-  const list = (part, items, none) => {
-    const ul = /** @type {HTMLElement} */ (tr.querySelector(`[data-part=${part}]`));
-    children(ul, items?.length ? items : none ? [none] : [], i => i.split('\t')[0], () => make('li', ''), (li, i) => say(li, i.replace('\t', '')));
-  };
-  list('refused', s.refused, '');
-  list('policies', s.policies?.map(p => `${p}\t: ${count(decided.get(p) || 0, 'decision')} since startup`), 'None. Any client that can reach the waypoint is allowed.');
-  list('routes', s.routes?.map(r => `${r}\t: ${rate((t?.routes.get(r) || 0) / seconds)} requests/s`), 'None.');
-  list('endpoints', s.details?.map(e => `${e.workload || ''} ${e.address} (${e.cluster})\t: ${e.health}, ${e.active} in flight, ${count(e.requests, 'request')}, ${count(e.errors, 'error')}`),
-    'None. Check that the Service selector matches a ready pod.');
-  list('callers', details?.callers, 'None yet, or the source labels were removed from the metrics.');
+/** @param {import('./model.js').Counts} counts @param {number} seconds */
+const describeCounts = ({requests, errors, denied}, seconds) => [
+  `${formatRate(requests / seconds)} requests/s`,
+  errors && `${formatPercent(errors / (requests - denied))} errors`, denied && `${formatPercent(denied / requests)} denied`,
+].filter(Boolean).join(', ');
+
+/** @param {HTMLElement} tr @param {Service} s @param {Data} data */
+function updateDetails(tr, s, {interval, traffic, edges, history}) {
+  Object.keys(metrics).forEach((name, i) => updateChart(find(tr, '.charts').children[i], history, s.host, name));
+  const changes = history.services?.[s.host]?.changes || [];
+  setText(find(tr, '.changes'), !history.services?.[s.host] ? 'This Service has had no requests in the last 15 minutes.'
+    : changes.length ? `Dashed lines mark changes to this Service's configuration or endpoints, most recently at ${formatTime(changes[changes.length - 1])}. Dotted lines mark other changes.`
+      : history.changes?.length ? 'Dotted lines mark configuration changes to other Services.' : 'The configuration has not changed in this period.');
+
+  /** @param {string} name @param {string[][]|undefined} items a stable label and a changing text each @param {string} [ifEmpty] */
+  const list = (name, items, ifEmpty) => syncChildren(find(tr, `ul.${name}`), items?.length ? items : ifEmpty ? [[ifEmpty]] : [],
+    item => item[0], () => element('li', ''), (li, item) => setText(li, item.join(': ')));
+  /** @param {string} policy */
+  const decisions = policy => (interval.now.policies || []).reduce((sum, p) => sum + (p.policy === policy ? p.decisions : 0), 0);
+  const routes = traffic.get(s.host)?.routes || [];
+
+  list('unsupported', s.refused?.map(reason => [reason]));
+  list('policies', s.policies?.map(p => [p, `${plural(decisions(p), 'decision')} since startup`]),
+    'None. Any client that can reach the waypoint is allowed.');
+  list('routes', [
+    ...routes.map(r => [`${r.route} on port ${r.port}${r.backend ? ` → ${shortHost(r.backend)}` : ''}`, describeCounts(r, interval.seconds)]),
+    ...(s.routes || []).filter(name => !routes.some(r => r.route === (name || '-'))).map(name => [name || '-', '0 requests/s']),
+  ].sort((a, b) => a[0].localeCompare(b[0])), 'None.');
+  list('endpoints', s.details?.map(e => [
+    `${e.workload || ''} ${e.address} (${e.cluster.split('|').slice(1, 3).join(' ')})`,
+    `${e.health}, ${e.active} in flight, ${plural(e.requests, 'request')}, ${plural(e.errors, 'error')}`,
+  ]), 'None. Check that the Service selector matches a ready pod.');
+  list('callers', edges.filter(e => e.service === s.host).sort((a, b) => b.requests - a.requests).slice(0, maxCallers)
+    .map(e => [shortIdentity(e.caller), describeCounts(e.recent, interval.seconds)]), 'None since this page was opened.');
 }
 
-/** Opens a service, or closes it. @param {string} host */
-async function choose(host) {
-  chosen = chosen === host ? '' : host;
-  details = undefined;
-  await refresh();
-}
-
-/** Asks for what the open service needs, and has the page drawn. */
-export async function refresh() {
-  const host = chosen;
-  if (host) {
-    const [answer, metrics] = await Promise.all([fetch(`services?host=${encodeURIComponent(host)}`), fetch(`stats/prometheus?filter=${encodeURIComponent('^istio_(requests|tcp_connections_opened)_total')}`)]);
-    const [service] = answer.ok ? /** @type {Service[]} */ (await answer.json()) : [];
-    const callers = callersOf(host, metrics.ok ? await metrics.text() : '');
-    if (host === chosen && service) details = {service, callers};
-  }
-  document.dispatchEvent(new Event('changed'));
-}
-
-/** @param {string} host @param {string} metrics in Prometheus's text format */
-function callersOf(host, metrics) {
-  /** @type {Map<string, number>} */ const by = new Map();
-  for (const line of metrics.split('\n')) {
-    /** @param {string} name */
-    const label = name => line.match(new RegExp(`[{,]${name}="([^"]*)"`))?.[1] || '';
-    if (label('destination_service') !== host) continue;
-    const who = `${label('source_workload') || 'unknown'}.${label('source_workload_namespace') || 'unknown'}`;
-    by.set(who, (by.get(who) || 0) + Number(line.slice(line.lastIndexOf(' '))));
-  }
-  return [...by].sort((a, b) => b[1] - a[1]).slice(0, 20).map(([who, n]) => `${who}\t: ${n}`);
+/** Renders the table and returns the hosts in it. @param {Service[]} services @param {Data} data @returns {string[]} */
+export function render(services, data) {
+  const search = view.get('search').trim().toLowerCase(), open = view.get('open');
+  const rows = services.filter(s => s.host.toLowerCase().includes(search)).sort((a, b) => a.host.localeCompare(b.host)).map(s => rowOf(s, data));
+  view.sortRows(rows, byId('service-table'), 'sort', 'status', {
+    name: r => r.service.host, status: r => r.status.rank, requests: r => r.requests, errors: r => r.errors, denied: r => r.denied,
+    p50: r => r.p50, p99: r => r.p99, endpoints: r => r.service.healthy,
+  });
+  // A link to a Service must show it even if it sorts below the limit.
+  const shown = [...rows.slice(maxRows).filter(r => r.service.host === open), ...rows.slice(0, maxRows)];
+  const items = shown.flatMap(row => row.service.host === open && data.details?.host === open
+    ? [{row, details: undefined}, {row, details: data.details}] : [{row, details: undefined}]);
+  syncChildren(byId('services'), items, ({row, details}) => `${row.service.host}${details ? ' details' : ''}`,
+    ({row, details}) => details ? createDetails() : createRow(row.service),
+    (tr, {row, details}) => details ? updateDetails(tr, details, data) : updateRow(tr, row, data));
+  setText(byId('more-services'), rows.length > shown.length ? `… and ${rows.length - shown.length} more. Search or sort to find them.`
+    : rows.length ? '' : search ? 'No services match your search.' : 'No services use this waypoint.');
+  return shown.map(row => row.service.host);
 }

@@ -1,0 +1,88 @@
+// @ts-check
+// DOM helpers. Data from the mesh is always inserted as text, never as HTML.
+// Unchanged elements are left alone, so that updates do not disturb the text
+// selection or the keyboard focus.
+
+/** @param {string} id @returns {HTMLElement} */
+export const byId = id => /** @type {HTMLElement} */ (document.getElementById(id));
+
+/** @param {Element} parent @param {string} selector @returns {HTMLElement} */
+export const find = (parent, selector) => /** @type {HTMLElement} */ (parent.querySelector(selector));
+
+/**
+ * Creates an HTML element.
+ * @template {keyof HTMLElementTagNameMap} T
+ * @param {T} tag @param {string} className @param {...(string|Node)} content
+ * @returns {HTMLElementTagNameMap[T]}
+ */
+export function element(tag, className, ...content) {
+  const e = document.createElement(tag);
+  if (className) e.className = className;
+  e.append(...content);
+  return e;
+}
+
+/**
+ * Creates an SVG element.
+ * @param {string} tag @param {Record<string, string|number>} attributes @param {...(string|Node)} content
+ * @returns {SVGElement}
+ */
+export function svg(tag, attributes, ...content) {
+  const e = document.createElementNS('http://www.w3.org/2000/svg', tag);
+  setAttributes(e, attributes);
+  e.append(...content);
+  return e;
+}
+
+/** @param {Element} e @param {Record<string, string|number>} attributes */
+export function setAttributes(e, attributes) {
+  for (const [name, value] of Object.entries(attributes)) {
+    if (e.getAttribute(name) !== String(value)) e.setAttribute(name, String(value));
+  }
+}
+
+/** @param {string} text @param {() => void} onClick @param {string} [className] */
+export function button(text, onClick, className = '') {
+  const b = element('button', className, ...breakable(text));
+  b.type = 'button';
+  b.addEventListener('click', onClick);
+  return b;
+}
+
+/**
+ * Splits a name or URL so that lines break after punctuation and not inside words.
+ * @param {string} text @returns {(string|Node)[]}
+ */
+export const breakable = text => text.split(/(?<=[./?&])(?=.)/).flatMap((part, i) => i ? [element('wbr', ''), part] : [part]);
+
+/** Sets the text, and optionally the class, of an element. @param {Element} e @param {string} text @param {string} [className] */
+export function setText(e, text, className) {
+  if (e.textContent !== text) e.textContent = text;
+  if (className !== undefined) setAttributes(e, {class: className});
+}
+
+/**
+ * Gives parent one child per item, in order. Children are reused by key.
+ * @template T @template {HTMLElement|SVGElement} E
+ * @param {Element} parent @param {T[]} items @param {(item: T) => string} keyOf
+ * @param {(item: T) => E} create
+ * @param {(child: E, item: T) => void} [update] called for new and reused children
+ */
+export function syncChildren(parent, items, keyOf, create, update) {
+  const wanted = new Set(items.map(keyOf));
+  /** @type {Map<string, E>} */ const existing = new Map();
+  for (const child of /** @type {E[]} */ ([...parent.children])) {
+    const key = child.dataset.key;
+    if (key !== undefined && wanted.has(key)) existing.set(key, child); else child.remove();
+  }
+  let next = parent.firstElementChild;
+  for (const item of items) {
+    const child = existing.get(keyOf(item)) || create(item);
+    child.dataset.key = keyOf(item);
+    if (child === next) next = next.nextElementSibling; else parent.insertBefore(child, next);
+    update?.(child, item);
+  }
+}
+
+/** Shows each distinct text as an item of a list. @param {Element} list @param {string[]} texts */
+export const syncList = (list, texts) => syncChildren(list, [...new Set(texts)], text => text, text => element('li', '', text));

@@ -1,0 +1,61 @@
+// @ts-check
+// The selection, sorting and filters. They live in the URL's fragment, so every
+// view can be bookmarked and shared.
+import {button, setAttributes} from './dom.js';
+
+/**
+ * @typedef {'search'|'open'|'sort'|'policy-sort'|'map-service'|'map-caller'|'service'|'path'|'client'|'status'|'cause'} Setting
+ * @typedef {Partial<Record<Setting, string>>} Settings
+ */
+
+/** @param {Setting} name */
+export const get = name => new URLSearchParams(location.hash.slice(1)).get(name) || '';
+
+/**
+ * Changes settings and notifies the page. An empty value removes a setting.
+ * @param {Settings} changes
+ * @param {boolean} [replace] replace the browser's history entry instead of adding one
+ */
+export function set(changes, replace = false) {
+  const settings = new URLSearchParams(location.hash.slice(1));
+  for (const [name, value] of Object.entries(changes)) {
+    if (value) settings.set(name, value); else settings.delete(name);
+  }
+  history[replace ? 'replaceState' : 'pushState'](null, '', `#${settings}`);
+  dispatchEvent(new HashChangeEvent('hashchange'));
+}
+
+/**
+ * Turns the headers with a data-column attribute into sort buttons. The setting
+ * holds the column, with a leading minus sign for descending order.
+ * @param {HTMLElement} table @param {Setting} setting
+ */
+export function makeSortable(table, setting) {
+  for (const th of table.querySelectorAll('th')) {
+    const column = th.dataset.column;
+    if (!column) continue;
+    // The first click on a numeric column shows the highest values.
+    const [first, second] = th.classList.contains('n') ? [`-${column}`, column] : [column, `-${column}`];
+    th.replaceChildren(button(th.textContent || '', () => set({[setting]: get(setting) === first ? second : first}), 'sort'));
+  }
+}
+
+/**
+ * Sorts rows in place by the setting, and marks the sorted column. The sort is
+ * stable, and rows without a value come last.
+ * @template T
+ * @param {T[]} rows @param {HTMLElement} table @param {Setting} setting @param {string} defaultColumn
+ * @param {Record<string, (row: T) => string|number|undefined>} columns
+ */
+export function sortRows(rows, table, setting, defaultColumn, columns) {
+  const order = Object.hasOwn(columns, get(setting).replace(/^-/, '')) ? get(setting) : defaultColumn;
+  const column = order.replace(/^-/, ''), sign = order === column ? 1 : -1;
+  for (const th of table.querySelectorAll('th')) {
+    setAttributes(th, {'aria-sort': th.dataset.column !== column ? 'none' : sign > 0 ? 'ascending' : 'descending'});
+  }
+  rows.sort((a, b) => {
+    const x = columns[column](a), y = columns[column](b);
+    if (x === undefined || y === undefined) return Number(x === undefined) - Number(y === undefined);
+    return sign * (x < y ? -1 : x > y ? 1 : 0);
+  });
+}
