@@ -318,7 +318,8 @@ func (e *exchange) giveUp(f *failure) {
 		return
 	}
 	t := e.more()
-	t.host, t.err, t.limit, t.reusedConnection = f.host, f.err, f.limit, f.stale
+	t.host, t.err, t.limit = f.host, f.err, f.limit
+	t.reusedConnection = f.stale && !e.retry.sentAgain // two in a row are not a race
 	var r filter.Reply
 	switch {
 	case f.ending == withdrawn:

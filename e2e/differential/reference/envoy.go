@@ -29,12 +29,12 @@ type Envoy struct {
 }
 
 // Start runs an Envoy that has no sets yet.
-func Start(ctx context.Context) (e *Envoy, err error) {
+func Start(ctx context.Context) (_ *Envoy, err error) {
 	dir, err := os.MkdirTemp("", "differential-")
 	if err != nil {
 		return nil, err
 	}
-	e = &Envoy{dir: dir, ports: map[string]uint16{}, clients: map[string]tls.Certificate{}}
+	e := &Envoy{dir: dir, ports: map[string]uint16{}, clients: map[string]tls.Certificate{}}
 	defer func() {
 		if err != nil {
 			e.Stop()
